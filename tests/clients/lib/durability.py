@@ -112,6 +112,8 @@ def tables_with(level):
 
 
 def restart_with(**environment):
+    # A running node would restart with the environment that it has.
+    twofold("cluster", "kill", "api1")
     twofold("cluster", "restart", "api1", **environment)
     request = tf.ListTablesRequest()
     grpc_client.API.ListTables(request, timeout=grpc_client.PATIENCE, wait_for_ready=True)
@@ -186,29 +188,6 @@ def test_an_api_node_chooses_for_one_protocol_unless_the_request_does():
         assert sql("SELECT @@durability") == [("MEMORY" if "sql" in chosen else "DEFAULT",)]
         assert all(map(waits, [by_sql("'disk'"), by_grpc(tf.DISK), by_http("?durability=disk")]))
     restart_with()
-
-
-def test_a_pipeline_waits_once():
-    def epochs_of(pipeline):
-        def epoch():
-            return grpc_client.execute(insertion("probes"), options=tf.Options(durability=tf.MEMORY_ONLY)).epoch
-
-        first = epoch()
-        pipeline()
-        return epoch() - first
-
-    def by_redis_pipeline():
-        # SELECT separates the writes, which would otherwise form one transaction.
-        replies = redis_connection.Connection().pipeline(*["INCR piped", "SELECT 0"] * WRITES)
-        assert replies[::2] == list(range(1, WRITES + 1))
-
-    def by_memcached_pipeline():
-        with socket.create_connection(("127.0.0.1", int(os.environ["MEMCACHED_PORT"]))) as connection:
-            connection.sendall(b"set piped 0 0 1\r\n0\r\n" + b"incr piped 1\r\n" * WRITES + b"quit\r\n")
-            assert connection.makefile("rb").read().split()[1:] == [b"%d" % (n + 1) for n in range(WRITES)]
-
-    for pipeline in (by_redis_pipeline, by_memcached_pipeline):
-        assert 1 <= epochs_of(pipeline) < WRITES / 2
 
 
 def test_publishing_never_waits():

@@ -127,6 +127,25 @@ def test_memory_writes_and_reads_of_untouched_rows_do_not_wait():
             assert durable.result() and incarnations() == members
 
 
+def test_a_pipeline_runs_to_its_end_before_it_waits():
+    def by_redis(keys):
+        # SELECT separates the writes, which would otherwise form one transaction.
+        commands = [command for key in keys for command in (("SET", key, key), ("SELECT", 0))]
+        return next(client.redis_replies(*commands)) == "OK"
+
+    def by_memcached(keys):
+        return client.memcached(*(f"add {key} 0 0 {len(str(key))}\r\n{key}" for key in keys)) == "STORED"
+
+    for table, first_reply in [(work.STRINGS, by_redis), (work.CACHE, by_memcached)]:
+        with Client(0) as client, Client(1, "memory") as observer, ThreadPoolExecutor(1) as pool:
+            keys = list(work.new_keys(20))
+            with held(REPLICAS[0]):
+                reply = pool.submit(first_reply, keys)
+                until(partial(has_rows, observer, table, keys))
+                assert_waiting({table: reply})
+            assert reply.result()
+
+
 def test_a_pipeline_and_a_transaction_share_their_flushes():
     commands = 100
 

@@ -165,11 +165,10 @@ const DIRECT_READ_MUTATIONS: [Mutation; 3] =
     [Mutation::DirectReadIgnoresLease, Mutation::DirectReadPassesWriteSets, Mutation::ReadBeforeSeal];
 
 /// The deliberate faults in durable commits.
-const DURABILITY_MUTATIONS: [Mutation; 5] = [
+const DURABILITY_MUTATIONS: [Mutation; 4] = [
     Mutation::ClosePastOpenStamp,
     Mutation::CloseWithoutPeers,
     Mutation::TrustOneDisk,
-    Mutation::CloseAcrossViews,
     Mutation::HideDependencies,
 ];
 
@@ -463,8 +462,6 @@ impl Scenario {
     /// Fits the scenario to a deliberate fault in durable commits: busy users, and frequent losses of whole node groups.
     fn aim_at_durability(&mut self, mutation: Mutation) {
         let (replicas, nodes) = match mutation {
-            // Only a second backup can miss a decision that the new primary has.
-            Mutation::CloseAcrossViews => (3, 3),
             // Within one group, a restart prefers the disk that is ahead.
             Mutation::TrustOneDisk => (2, 4),
             _ if DURABILITY_MUTATIONS.contains(&mutation) => (2, 2),

@@ -69,15 +69,15 @@ const FRESH_CANDIDATES: u64 = 10_000;
 const MUTATION_SEEDS: u64 = 100;
 /// The seed that finds each deliberate fault, unless that is seed 1. The others are tried only if it no longer does.
 const RECORDED_SEEDS: &[(Mutation, u64)] = &[
-    (Mutation::ServeBeforeReconciling, 11),
-    (Mutation::SkipFence, 30),
+    (Mutation::ServeBeforeReconciling, 5),
+    (Mutation::SkipFence, 21),
     (Mutation::UndoWholeRoutine, 3),
-    (Mutation::SkipOperationCount, 10),
+    (Mutation::SkipOperationCount, 4),
     (Mutation::CommitUnheardOf, 4),
-    (Mutation::CommitOnFirstConfirmation, 15),
-    (Mutation::CommitAtFirstReplica, 16),
+    (Mutation::CommitOnFirstConfirmation, 11),
+    (Mutation::ForgetOutcomes, 5),
+    (Mutation::SkipReadLocks, 5),
     (Mutation::NotFoundMeansAborted, 2),
-    (Mutation::LoseRangeLocks, 6),
     (Mutation::ScanUnderAnyView, 8),
     (Mutation::BackupCommitsFirst, 22),
     (Mutation::ConfirmBySlotAlone, 11),
@@ -116,6 +116,10 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
     (Mutation::SearchPastWriters, 2),
     (Mutation::SearchBeforeEntryLock, 5),
     (Mutation::EarlyHoldIgnoresGates, 11),
+    (Mutation::ClosePastOpenStamp, 8),
+    (Mutation::CloseWithoutPeers, 3),
+    (Mutation::TrustOneDisk, 2),
+    (Mutation::HideDependencies, 2),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -1,7 +1,7 @@
 //! What a durable commit costs, and which replies wait for the disks.
 
-use twofold_datanode::worker::Pace;
-use twofold_proto::{Durability, config::ClusterConfig, time::Duration};
+use twofold_datanode::{mutation::Mutation, worker::Pace};
+use twofold_proto::{Durability, config::ClusterConfig, random::Random, time::Duration};
 use twofold_sim::{
     fault::are_all_up,
     scenario::config,
@@ -295,4 +295,40 @@ fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
     console.until(|console| are_all_up(&console.world));
     assert_eq!(console.run(&session, "SELECT v FROM t WHERE id = 1"), [[1]]);
     assert_eq!(reply, Err(UNKNOWN_OUTCOME));
+}
+
+#[test]
+fn the_replicas_of_a_new_view_close_an_epoch_anew() {
+    const HOP: Duration = Duration::from_millis(2);
+    for (mutation, has_waited) in [(None, true), (Some(Mutation::CloseAcrossViews), false)] {
+        // The periodic flushes come too late to make the epoch safe.
+        let config = ClusterConfig { flush_ms: 1000, epoch_ms: 500, ..config(3, 3, 1, 2, 8) };
+        let mutate =
+            |world: &mut World| *world = World::new(config.clone(), &[1; 3], Random::new(1), mutation, None);
+        let mut console = Console::with(config.clone(), false, mutate);
+        let (writer, reader) = (console.connect(0), console.connect(1));
+        console.run(&writer, "CREATE TABLE t (id INT PRIMARY KEY, v INT)");
+        console.run(&writer, "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)");
+        console.run(&reader, "SELECT v FROM t");
+        console.run(&writer, "BEGIN");
+        console.run(&writer, "UPDATE t SET v = 1 WHERE id IN (1, 2, 3)");
+        console.pass(Duration::from_secs(2));
+        console.world.fix_latency(HOP);
+        console.world.redo_time = Some(Duration::from_micros(200));
+        let [first, second, third] = console.world.places(Kind::Data)[..] else { panic!("three data nodes") };
+        // The third node hears from the second that the commit's epoch is decided, but not from the first.
+        console.start(&writer, "COMMIT");
+        console.pass(Duration::from_millis(9));
+        console.world.block(first, third);
+        console.pass(10 * HOP);
+        console.start(&reader, "SELECT v FROM t WHERE id = 1");
+        console.pass(10 * HOP);
+        assert!(!reader.has_reply());
+        console.world.block(second, third);
+        console.world.kill(first, false);
+        console.pass(100 * HOP);
+        assert_eq!(!reader.has_reply(), has_waited, "{mutation:?}");
+        console.world.heal();
+        assert_eq!(console.finish(&reader), Ok(vec![vec![1]]));
+    }
 }
