@@ -467,7 +467,7 @@ fn launch(
     Ok(Launched { id, frontends: frontends.map(|(id, _)| id), name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, what Redis clients are told or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, durability, what Redis clients are told or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
@@ -488,7 +488,9 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_REDIS_SENTINEL_MASTER",
         "TWOFOLD_REDIS_REPORTED_VERSION",
     ];
-    name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
+    let is_inherited =
+        name.starts_with("TWOFOLD_LOG") || name.ends_with("_DURABILITY") || inherited.contains(&&*name);
+    name.starts_with("TWOFOLD_") && !is_inherited
 }
 
 /// A launched node that has exited.

@@ -138,7 +138,8 @@ def test_a_pipeline_runs_to_its_end_before_it_waits():
 
     for table, first_reply in [(work.STRINGS, by_redis), (work.CACHE, by_memcached)]:
         with Client(0) as client, Client(1, "memory") as observer, ThreadPoolExecutor(1) as pool:
-            keys = list(work.new_keys(20))
+            # A connection waits once for each read of its input, and its first buffer has 1 KiB.
+            keys = work.new_keys(10)
             with held(REPLICAS[0]):
                 reply = pool.submit(first_reply, keys)
                 until(partial(has_rows, observer, table, keys))
