@@ -12,7 +12,10 @@ ALWAYS = (
     "sql recorded*",
     "sim kept_seeds",
     "sim fresh_seeds",
-    "processes failover::*",
+    "processes failover::an_api_node_killed*",
+    "processes failover::each_data_node_killed*",
+    "processes failover::each_host_lost*",
+    "processes failover::one_node_of_each*",
     # The released fixtures.
     "processes upgrade::data_of_release_*",
     "processes backup::*_keep_their_meaning",
