@@ -45,6 +45,8 @@ impl Cluster {
     fn start(seed: u64, configure: impl FnOnce(&mut World)) -> Cluster {
         let mut world = World::new(config(2, 2, 3, 2, 8), &[1, 1], Random::new(seed), None, None);
         (world.has_relays, world.adapts_failure_timeout) = (true, true);
+        // A random flush can take longer than `PROMPT`.
+        world.redo_time = Some(millis(1));
         configure(&mut world);
         assert_eq!((world.places(Kind::Data), world.places(Kind::Client)), (DATA.into(), API.into()));
         (0..=API[1]).for_each(|place| world.start(place));
