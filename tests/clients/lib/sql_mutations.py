@@ -180,9 +180,13 @@ def test_mutated_statements():
         mutator, database = Mutator(f"{SEED} {path.name}"), f"mutated_{SEED}_{path.stem}"
         connect().query(f"CREATE DATABASE `{database}`")
         connection = connect(database)
+        loops = ["LOOP", "WHILE", "UNTIL"]
         for original in statements(path):
-            # A changed loop might never end.
-            repeats = 0 if re.search(r"\b(LOOP|WHILE|UNTIL)\b", original) else int(MUTATIONS + mutator.random())
+            # A changed loop might never end, and neither might one in a procedure with changed arguments.
+            has_loop = re.search(rf"\b({'|'.join(loops)})\b", original)
+            if has_loop and (procedure := re.match(r"CREATE PROCEDURE (\w+)", original)):
+                loops.append(f"CALL {procedure[1]}")
+            repeats = 0 if has_loop else int(MUTATIONS + mutator.random())
             for statement in [original, *(step for _ in range(repeats) for step in mutator.mutants(original))]:
                 count += 1
                 if error := crash(connection, statement):
