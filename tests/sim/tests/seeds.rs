@@ -58,7 +58,7 @@ const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Quick seeds with disk tables that reach their rare paths together. Others follow only if they no longer do.
 const SHORT_DISK_SEEDS: &[u64] = &[1_500_000, 1_500_015, 1_500_018, 2_000_023, 2_000_081, 2_000_112];
 /// The first seed with isolation checks in which a node dies between two slices. It runs ahead of its turn.
-const RARE_ISOLATION_SEED: u64 = 690;
+const RARE_ISOLATION_SEED: u64 = 2970;
 /// Likewise, the first seed that removes the first node group.
 const RARE_MOVE_SEED: u64 = 100_065;
 /// Fresh ones, besides.
