@@ -83,7 +83,7 @@ impl Reply {
         self.send_dependent(answer, Dependency::default());
     }
 
-    /// Likewise, with what the answer of a deferred request rests on.
+    /// Sends the answer. If the request was deferred, also adds its dependency to that of the handle.
     #[inline]
     pub fn send_dependent(self, answer: Answer, dependency: Dependency) {
         if let Some(deferred) = self.deferred.as_ref().filter(|_| !dependency.is_empty()) {
@@ -240,7 +240,7 @@ impl Handle {
         self.deferred.as_ref().map_or_else(Dependency::default, |deferred| deferred.with(|all| *all))
     }
 
-    /// Likewise, and begins anew.
+    /// Returns the accumulated dependency and resets it to empty.
     #[inline]
     pub fn take_dependency(&self) -> Dependency {
         self.deferred.as_ref().map_or_else(Dependency::default, |deferred| deferred.with(std::mem::take))

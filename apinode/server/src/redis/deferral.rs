@@ -67,7 +67,7 @@ impl Session {
         }
     }
 
-    /// Likewise, and lets later commands wait for themselves.
+    /// Waits for the deferred commands and stops deferring, so that each later command waits for the disks itself.
     pub(super) async fn end_deferral(&mut self) {
         self.await_deferred().await;
         if self.deferral.take().is_some() {

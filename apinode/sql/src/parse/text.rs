@@ -28,7 +28,7 @@ const COMMENT_VERSION: u32 = 80_036;
 pub(crate) const GLOBAL_INDEX: &str = "/*!99999 GLOBAL */";
 /// Likewise the start of the option TTL.
 pub(crate) const TTL_COMMENT: &str = "/*!99999 TTL=";
-/// Likewise the start of the option DURABILITY.
+/// The start of the comment in which SHOW CREATE TABLE prints the option DURABILITY.
 pub(crate) const DURABILITY_COMMENT: &str = "/*!99999 DURABILITY=";
 
 /// Cuts a query in UTF-8 into its statements as a [`Script`] does, and [decodes](decode) them.

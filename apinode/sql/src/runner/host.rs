@@ -71,7 +71,7 @@ pub trait Cluster {
     /// What the answers so far rest on, if this host defers the wait for the disks. Otherwise it is empty.
     fn dependency(&self) -> Dependency;
 
-    /// Likewise, and begins anew.
+    /// Returns the accumulated dependency and resets it to empty.
     fn take_dependency(&self) -> Dependency;
 
     /// The durability of tables that have none of their own.

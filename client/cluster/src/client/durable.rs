@@ -137,7 +137,7 @@ impl Client {
         }
     }
 
-    /// Likewise for the results of a batch, of which only the `dependent` ones can fail.
+    /// Like [`Self::answer_on`], for a batch. If the wait fails, only the `dependent` results become errors.
     #[inline]
     pub(super) fn answer_operations(
         &mut self,

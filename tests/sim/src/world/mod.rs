@@ -566,7 +566,7 @@ impl World {
         self.submit_with(place, token, request, Policy::default());
     }
 
-    /// Likewise, for a frontend with this policy.
+    /// Submits a request with a frontend's durability policy.
     pub fn submit_with(&mut self, place: usize, token: u64, mut request: Request, policy: Policy) {
         self.choose_storage(&mut request);
         let id = self.client(place);

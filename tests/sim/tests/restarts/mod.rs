@@ -74,7 +74,7 @@ impl Cluster {
         self.restart_with(|_| {});
     }
 
-    /// Likewise. `meanwhile` happens when the API nodes know that no data node is left.
+    /// Restarts the cluster. `meanwhile` runs when the API nodes know that no data node is left.
     fn restart_with(&mut self, meanwhile: impl FnOnce(&mut Console)) {
         let console = &mut self.console;
         let restart = newest_view(&console.world).restart;
