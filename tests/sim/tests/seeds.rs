@@ -40,7 +40,8 @@ use twofold_sim::{
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
 /// Seeds that reach the paths in `RARE` together. The rest of the fixed set follows only if they no longer do.
-const RARE_PATH_SEEDS: &[u64] = &[11, 19, 39, 76, 94, 125, 188, 270, 368, 1_000_014];
+const RARE_PATH_SEEDS: &[u64] =
+    &[5, 11, 19, 39, 76, 94, 125, 368, 496, 9268, 1_000_002, 1_000_014, 2_000_000];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
