@@ -57,9 +57,9 @@ pub fn covers(places: &Places, operations: usize) -> bool {
 /// transaction, questions and changes of the catalog need no room: what holds locks must be able to end.
 pub fn operations(request: &Request) -> usize {
     match request {
-        Request::Independent { operations, .. } | Request::Transaction { operations, .. } => {
-            operations.count.into()
-        }
+        Request::Independent { operations, .. }
+        | Request::Transaction { operations, .. }
+        | Request::BlindTransaction(operations, _) => operations.count.into(),
         Request::Statement(Statement { begin: Some(_), end: End::Commit, operations, .. }) => {
             operations.count.into()
         }
@@ -67,6 +67,8 @@ pub fn operations(request: &Request) -> usize {
         Request::Within(_, request) => operations(request),
         Request::Statement(_)
         | Request::OpenSnapshot { .. }
+        | Request::OpenOptimisticSnapshot { .. }
+        | Request::DescribeSnapshot(_)
         | Request::Status(_)
         | Request::AwaitDurable(_)
         | Request::AwaitSafe(_)

@@ -219,6 +219,11 @@ impl Handle {
         Handle { durability, ..self.clone() }
     }
 
+    /// The durability of its requests, unless they or their tables choose one.
+    pub fn durability(&self) -> Durability {
+        self.durability.unwrap_or_else(|| self.default_durability())
+    }
+
     /// The durability of tables that have none of their own.
     pub fn default_durability(&self) -> Durability {
         match self.learned.is_memory_default.load(Ordering::Relaxed) {

@@ -21,7 +21,7 @@ use super::{
     stop::{Retries, results},
     transaction::{PROGRAM_BYTES_MAX, RESULTS_BYTES},
 };
-use crate::request::{Extension, Isolation, Operations, Options, Request, Results};
+use crate::request::{Isolation, Operations, Options, Request, Results};
 
 /// Pipelined commands that run together, and the keys of a write in one request.
 const BATCH_COMMANDS: usize = 256;
@@ -143,7 +143,7 @@ impl Engine {
         let options = operation::Options { assumed: Some(Assumed::Ok), ..self.options(db) };
         let operations =
             encode((db, database.heads.id), batch, (program, options), Protocol::Resp2, lock_for);
-        match results(self.cluster().submit(Extension::BlindTransaction(operations, None).into()).await) {
+        match results(self.cluster().submit(Request::BlindTransaction(operations, None)).await) {
             Ok(_) => {
                 if let Some(hooks) = self.hooks(db) {
                     batch.groups().for_each(|parts| hooks.written(db, parts[0].key(), false));

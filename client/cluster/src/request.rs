@@ -3,7 +3,6 @@
 //! Each request is submitted with a token that its frontend chose, and is answered exactly once under that token.
 
 mod dependency;
-mod extension;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -16,8 +15,8 @@ use twofold_proto::{
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
     index::EntryRange,
     message::{
-        Catalog, CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, StreamReply, StreamRequest,
-        Subject, TransactionState, WhenLocked,
+        Catalog, CatalogChange, Optimistic, QueryConf, QueryReq, QueryTarget, Report, Status, StreamReply,
+        StreamRequest, Subject, TransactionState, WhenLocked,
     },
     operation::Operation,
     partition_set::PartitionSet,
@@ -27,8 +26,6 @@ use twofold_proto::{
 };
 
 pub use self::dependency::{Dependency, Policy};
-#[doc(hidden)]
-pub use self::extension::{Extension, SnapshotDescription};
 
 /// Operations, encoded one after the other as `proto::operation` lays them out, each with its hash.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -224,6 +221,9 @@ pub enum Request {
         /// How.
         options: Options,
     },
+    /// Like [`Request::Transaction`], for writes whose results do not matter, in one round trip less. It fails instead of waiting,
+    /// and is not retried. Requires cluster version 20.
+    BlindTransaction(Operations, Option<Durability>),
     /// A step of an interactive transaction. [`Answer::Statement`] or [`Answer::Failed`].
     Statement(Statement),
     /// Committed rows of one partition, from a cursor on. [`Answer::Scan`] or [`Answer::Failed`].
@@ -273,12 +273,33 @@ pub enum Request {
         /// moment that it shows can be slightly later.
         is_exact: bool,
     },
+    /// Opens an optimistic snapshot, which takes no round trip. Its reads fail with `SnapshotTooOld` if they meet a later change.
+    /// Otherwise it is like [`Request::OpenSnapshot`], which it becomes where the cluster has no such snapshots.
+    OpenOptimisticSnapshot {
+        /// The frontend's name for it.
+        handle: u64,
+        /// The tables that it will read.
+        tables: TableSet,
+        /// Whether it must exclude every commit that begins after the answer.
+        is_exact: bool,
+    },
+    /// Describes the open snapshot with this handle, without a round trip. [`Answer::Described`] or [`Answer::Failed`].
+    DescribeSnapshot(u64),
     /// Runs a request in a scope. It is answered as usual.
     Within(Scope, Box<Request>),
     /// A request of the change stream, which is not retried. [`Answer::Stream`] or [`Answer::Failed`]. Requires cluster version 10.
     Stream(Box<StreamRequest>),
     /// The client's catalog. [`Answer::Schema`] or [`Answer::Failed`]. Requires cluster version 10.
     Schema,
+}
+
+/// An open snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SnapshotDescription {
+    /// The optimistic snapshot that shows the same moment.
+    pub moment: Optimistic,
+    /// The round trips that opening it has taken.
+    pub round_trips: u8,
 }
 
 /// What a frontend is told.
@@ -327,6 +348,8 @@ pub enum Answer {
     Query(QueryConf),
     /// The snapshot is open. It contains the commits up to this epoch.
     Snapshot(Epoch),
+    /// The answer to [`Request::DescribeSnapshot`].
+    Described(SnapshotDescription),
     /// The reply to [`Request::Stream`], and its data.
     Stream(Box<StreamReply>, Vec<u8>),
     /// The catalog.

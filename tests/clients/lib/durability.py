@@ -129,8 +129,13 @@ def error_of(statement):
     return suite.raises(pymysql.MySQLError, lambda: sql(statement)).args[0]
 
 
+def redis_flushing():
+    return redis_connection.Connection()("CONFIG GET appendfsync")[1]
+
+
 def test_every_protocol_waits_by_default():
     assert waiting() == set(PROTOCOLS)
+    assert redis_flushing() == "always"
 
 
 def test_a_request_chooses():
@@ -147,6 +152,7 @@ def test_a_table_chooses_unless_the_request_does():
         assert options_of("redis.db0_pages") == "durability=MEMORY"
     assert options_of("redis.db0_pages") == ""
     assert error_of("ALTER TABLE redis.db0_pages DURABILITY = MEMORY") == 1235
+    assert error_of("ALTER TABLE redis.db0 DURABILITY = 'tape'") == 1064
 
 
 def test_the_cluster_chooses_unless_the_table_does():
@@ -154,7 +160,8 @@ def test_the_cluster_chooses_unless_the_table_does():
     try:
         until(lambda: grpc_client.execute(insertion()).epoch == grpc_client.execute(insertion()).epoch)
         assert waiting() == set()
-        with tables_with("DISK"):
+        assert redis_flushing() == "everysec"
+        with tables_with("'disk'"):
             assert waiting() == set(PROTOCOLS)
     finally:
         twofold("config", "unset", "durability")
@@ -183,6 +190,7 @@ def test_an_api_node_chooses_for_one_protocol_unless_the_request_does():
         restart_with(**{f"TWOFOLD_{protocol.upper()}_DURABILITY": "memory" for protocol in chosen})
         with tables_with("DISK"):
             assert waiting() == set(PROTOCOLS) - chosen
+        assert redis_flushing() == ("everysec" if "redis" in chosen else "always")
         assert waits(by_grpc_query) == ("grpc" not in chosen)
         assert waits(by_sql("'disk'", "DEFAULT")) == ("sql" not in chosen)
         assert sql("SELECT @@durability") == [("MEMORY" if "sql" in chosen else "DEFAULT",)]

@@ -193,10 +193,11 @@ def test_a_short_transaction_waits_only_for_its_statements_and_its_snapshot():
 
 
 def test_the_wait_for_a_seal_is_counted():
-    counts = set()
+    counts, writer = set(), Session()
+    # Only a worker that is still in the epoch of the latest write confirms the seal, and a durable commit ends its epoch.
+    writer("SET durability = 'memory'")
     for number in range(100):
-        # Only a worker that is still in the epoch of the latest write confirms the seal.
-        sql(f"UPDATE accounts SET balance = {number} WHERE id = 7")
+        writer(f"UPDATE accounts SET balance = {number} WHERE id = 7")
         for _ in range(2):
             before = sql.status()
             sql("START TRANSACTION WITH CONSISTENT SNAPSHOT")

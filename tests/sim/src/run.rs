@@ -10,7 +10,7 @@ mod disk_tables;
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, Extension, Request};
+use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
     access::{Grant, Scope},
     error::ErrorCode,
@@ -622,9 +622,8 @@ impl Run<'_> {
                 self.go_on(place, Step::Rest);
             }
             Step::Ask(request) => {
-                if let (&Request::OpenSnapshot { handle, .. }, _)
-                | (_, Some(Extension::OpenOptimisticSnapshot { handle, .. })) =
-                    (&request, Extension::of(&request))
+                if let Request::OpenSnapshot { handle, .. } | Request::OpenOptimisticSnapshot { handle, .. } =
+                    request
                 {
                     user.snapshots.push(handle);
                 }

@@ -176,7 +176,15 @@ impl Parser<'_> {
             SqlOption::TableSpace(ast::TablespaceOption { name: String::new(), storage })
         } else if self.take(DURABILITY) {
             self.take("=");
-            let level = self.expect_choice(&["MEMORY", "DISK", "DEFAULT"].map(|level| (level, level)))?;
+            const LEVELS: [&str; 3] = ["MEMORY", "DISK", "DEFAULT"];
+            let level = match self.is_string() {
+                true => {
+                    let text = self.string()?;
+                    let level = LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(&text));
+                    level.ok_or_else(|| self.wanted(&LEVELS.join(" or ")))?
+                }
+                false => self.expect_one(&LEVELS)?,
+            };
             SqlOption::KeyValue { key: Ident::new(DURABILITY), value: Expr::Identifier(Ident::new(level)) }
         } else if let Some(key) = self.choose(&TEXT_OPTIONS).or_else(|| self.take_one(&OPTIONS)) {
             self.take("=");

@@ -2,7 +2,7 @@
 //!
 //! A session's host defers the wait for the disks, so a statement waits once, however many requests and commits it has made.
 
-use std::{cell::Cell, io, pin::Pin, sync::Arc};
+use std::{cell::Cell, io, sync::Arc};
 
 use twofold_cluster_client::request::{Dependency, Durability, Request};
 use twofold_proto::{
@@ -13,14 +13,13 @@ use twofold_proto::{
 use super::{
     Host, Stop,
     handle::send_aside,
-    output::{Output, Writer},
+    output::{Gate, Output},
     run::{Outcome, Runner},
 };
 use crate::{
     bind::{Transaction, tree::Statement},
-    exec::{Pending, StoredRow, statement::Compiled},
+    exec::statement::Compiled,
     value::Datum,
-    wire::result::{DefinitionCache, ResultColumn},
 };
 
 /// The DURABILITY options of the tables that the session's transaction, or its statement, has used. The cluster client cannot see
@@ -114,14 +113,23 @@ impl Runner {
         // The tables of a program are not known yet.
         let mut used = UsedTables { has_disk: statement.program_tables.is_some(), ..self.used_tables };
         statement.origin().into_iter().for_each(|origin| used.add(&origin.tables));
-        let mut gate = Gate {
-            writer: &mut *output.writer,
-            host: &*host,
-            choice: self.session.durability,
-            used,
-            in_transaction: self.transaction.is_open() || !self.session.autocommit,
-            failure: &failure,
+        let choice = self.session.durability;
+        let in_transaction = self.transaction.is_open() || !self.session.autocommit;
+        let check = async || {
+            let dependency = host.dependency();
+            if dependency.is_empty()
+                || in_transaction && !dependency.has_commit
+                || !used.are_durable(choice, dependency, &*host)
+            {
+                return Ok(());
+            }
+            // A writer can only report that its client is gone, so the cause is kept aside.
+            await_safe(&*host, dependency).await.map_err(|error| {
+                failure.set(Some(error));
+                io::ErrorKind::Interrupted.into()
+            })
         };
+        let mut gate = Gate { writer: &mut *output.writer, check };
         let mut gated =
             Output { writer: &mut gate, warnings: output.warnings, rows: output.rows, limit: output.limit };
         let result = self.run(statement, parameters, &mut gated).await;
@@ -130,80 +138,5 @@ impl Runner {
             Some(error) => Err(withdraw(Ok(Outcome::Rows), error, output)),
             None => result,
         }
-    }
-}
-
-/// Waits before it lets rows leave.
-struct Gate<'g> {
-    writer: &'g mut dyn Writer,
-    host: &'g dyn Host,
-    choice: Option<Durability>,
-    used: UsedTables,
-    in_transaction: bool,
-    /// Why it has stopped the statement. A writer can only report that its client is gone.
-    failure: &'g Cell<Option<Error>>,
-}
-
-impl Gate<'_> {
-    async fn pass(&self) -> io::Result<()> {
-        let dependency = self.host.dependency();
-        if dependency.is_empty()
-            || self.in_transaction && !dependency.has_commit
-            || !self.used.are_durable(self.choice, dependency, self.host)
-        {
-            return Ok(());
-        }
-        await_safe(self.host, dependency).await.map_err(|error| {
-            self.failure.set(Some(error));
-            io::ErrorKind::Interrupted.into()
-        })
-    }
-}
-
-impl Writer for Gate<'_> {
-    fn rewind(&mut self) -> bool {
-        self.writer.rewind()
-    }
-
-    fn begin(&mut self, columns: &[ResultColumn]) {
-        self.writer.begin(columns);
-    }
-
-    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
-        self.writer.begin_cached(columns, cache);
-    }
-
-    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
-        self.writer.row(columns, row)
-    }
-
-    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
-        self.writer.stored_row(columns, row)
-    }
-
-    fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
-        Box::pin(async {
-            self.pass().await?;
-            self.writer.send().await
-        })
-    }
-
-    fn begin_results(&mut self) -> bool {
-        self.writer.begin_results()
-    }
-
-    fn end_result(&mut self, status: u16, warnings: u16) -> Pending<'_, io::Result<()>> {
-        Box::pin(async move {
-            self.pass().await?;
-            self.writer.end_result(status, warnings).await
-        })
-    }
-
-    fn request_file(&mut self, name: &str) -> bool {
-        self.writer.request_file(name)
-    }
-
-    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
-        self.writer.receive()
     }
 }

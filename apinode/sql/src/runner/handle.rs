@@ -16,7 +16,7 @@ use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
     query::Query,
     request::{
-        Answer, Durability, Extension, Failure, Isolation, Operations, Options, Request, Results, Scope,
+        Answer, Durability, Failure, Isolation, Operations, Options, Request, Results, Scope,
         SnapshotDescription,
     },
     tables::Awaited,
@@ -154,14 +154,14 @@ impl Handle {
         early
     }
 
-    /// Likewise for [`Extension::OpenOptimisticSnapshot`], which the cluster client answers itself.
+    /// See [`Request::OpenOptimisticSnapshot`], which the cluster client answers itself.
     pub async fn open_optimistic_snapshot(
         &self,
         tables: TableSet,
         is_exact: bool,
     ) -> Result<Handle, Failure> {
         let name = self.new_transaction();
-        let request = Extension::OpenOptimisticSnapshot { handle: name.handle, tables, is_exact }.into();
+        let request = Request::OpenOptimisticSnapshot { handle: name.handle, tables, is_exact };
         let answer = InFlight { host: &*self.host, ticket: Some(self.host.start(request, Admission::Wait)) };
         Ok(self.in_snapshot(name, answer.await)?.0)
     }
@@ -226,8 +226,10 @@ impl Handle {
     }
 
     async fn describe_snapshot(&self) -> Option<SnapshotDescription> {
-        let request = Extension::DescribeSnapshot(self.snapshot.as_ref()?.handle).into();
-        SnapshotDescription::of(&send_aside(&*self.host, request).await)
+        match send_aside(&*self.host, Request::DescribeSnapshot(self.snapshot.as_ref()?.handle)).await {
+            Answer::Described(description) => Some(description),
+            _ => None,
+        }
     }
 
     fn send(&self, request: Request, admission: Admission) -> InFlight<'_> {

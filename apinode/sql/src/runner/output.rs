@@ -1,6 +1,6 @@
 //! What a client is sent, no faster than it reads.
 
-use std::{io, pin::Pin};
+use std::io;
 
 use super::Stop;
 use crate::{
@@ -28,7 +28,7 @@ pub trait Writer {
         None
     }
     /// Sends what waits, once there is room for it.
-    fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>>;
+    fn send(&mut self) -> Pending<'_, io::Result<()>>;
     /// Prepares for the result sets of a stored procedure, after each of which more follows. Returns `false` if the client cannot read that.
     fn begin_results(&mut self) -> bool {
         false
@@ -44,6 +44,60 @@ pub trait Writer {
     /// The next part of that file. The last part is empty.
     fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+}
+
+/// A writer that sends nothing before `check` has succeeded.
+pub(super) struct Gate<'w, F> {
+    pub writer: &'w mut dyn Writer,
+    pub check: F,
+}
+
+impl<F: AsyncFn() -> io::Result<()>> Writer for Gate<'_, F> {
+    fn rewind(&mut self) -> bool {
+        self.writer.rewind()
+    }
+
+    fn begin(&mut self, columns: &[ResultColumn]) {
+        self.writer.begin(columns);
+    }
+
+    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
+        self.writer.begin_cached(columns, cache);
+    }
+
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        self.writer.row(columns, row)
+    }
+
+    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
+        self.writer.stored_row(columns, row)
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        Box::pin(async {
+            (self.check)().await?;
+            self.writer.send().await
+        })
+    }
+
+    fn begin_results(&mut self) -> bool {
+        self.writer.begin_results()
+    }
+
+    fn end_result(&mut self, status: u16, warnings: u16) -> Pending<'_, io::Result<()>> {
+        Box::pin(async move {
+            (self.check)().await?;
+            self.writer.end_result(status, warnings).await
+        })
+    }
+
+    fn request_file(&mut self, name: &str) -> bool {
+        self.writer.request_file(name)
+    }
+
+    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
+        self.writer.receive()
     }
 }
 

@@ -208,7 +208,10 @@ impl Session {
                 if !self.identity.grants.has(Privilege::Super)
                     || value.is_some_and(|value| !is_same(&current, value))
                 {
-                    return Err(SqlError::not_supported("SET GLOBAL"));
+                    return Err(SqlError::not_supported(match &*name {
+                        "global.durability" => "SET GLOBAL durability: use `twofold config set durability`",
+                        _ => "SET GLOBAL",
+                    }));
                 }
             }
             "autocommit" => self.autocommit = flag(value, true)?,

@@ -236,7 +236,8 @@ impl Client {
                 return Err(Blocked::Full(Error::new(ErrorCode::Overloaded, text)));
             }
             call.token.commit_number = self.session.next_commit();
-            call.token.epoch = self.epoch;
+            // No frame may have brought an epoch since a system restart, whose workers know no outcome from before it.
+            call.token.epoch = self.epoch.max(Epoch::new(self.view.restart, 0));
             call.committing = true;
         }
         if to_partition

@@ -6,7 +6,7 @@
 //! While something waits, a worker of the president's node is asked for the newest epoch of all (`SafeReq`, or `DurableReq` for
 //! complete epochs); it reports each advance until that one is reached. Any worker's answer is true for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -72,8 +72,8 @@ pub(super) struct Held {
     /// By epoch and arrival.
     answers: BTreeMap<(Epoch, u64), HeldAnswer>,
     arrivals: u64,
-    /// The calls that wait for their epochs to be complete as well. They have no results.
-    questions: BTreeMap<(Epoch, u32), Results>,
+    /// The calls that wait for their epochs to be complete as well.
+    questions: BTreeSet<(Epoch, u32)>,
     bytes: usize,
     /// No restart undoes the epochs up to this one.
     safe: Watermark,
@@ -131,7 +131,7 @@ impl Client {
         if basis.is_deferred {
             self.deliver(token, answer, basis.dependency);
         } else if basis.dependency.must_wait() {
-            self.hold_answer(Owner::Request(token), answer, basis);
+            self.hold_answer(Owner::Request(token), answer, basis, Vec::new());
         } else {
             self.answer(token, answer);
         }
@@ -150,21 +150,11 @@ impl Client {
         if basis.is_deferred || !basis.dependency.must_wait() {
             return self.answer_on(token, answer, basis);
         }
-        self.keep_back(HeldAnswer {
-            owner: Owner::Request(token),
-            answer,
-            basis,
-            since: self.now,
-            dependent,
-        });
+        self.hold_answer(Owner::Request(token), answer, basis, dependent);
     }
 
-    pub(super) fn hold_answer(&mut self, owner: Owner, answer: Answer, basis: Basis) {
-        let dependent = if matches!(owner, Owner::Operation(_)) { vec![0] } else { Vec::new() };
-        self.keep_back(HeldAnswer { owner, answer, basis, since: self.now, dependent });
-    }
-
-    fn keep_back(&mut self, held: HeldAnswer) {
+    pub(super) fn hold_answer(&mut self, owner: Owner, answer: Answer, basis: Basis, dependent: Vec<u16>) {
+        let held = HeldAnswer { owner, answer, basis, since: self.now, dependent };
         let Dependency { epoch, spans_restart, .. } = held.basis.dependency;
         self.held.bytes += held.answer.result_bytes();
         match self.fate(epoch, &self.held.safe) {
@@ -215,10 +205,12 @@ impl Client {
     /// The call is committed; its answer waits.
     pub(super) fn hold(&mut self, slot: u32, epoch: Epoch, results: Results) {
         self.set_stage(slot, Stage::Held(epoch));
-        self.held.bytes += results.bytes();
-        let is_question = self.calls.get(slot).work == Work::Question;
-        let calls = if is_question { &mut self.held.questions } else { &mut self.held.commits };
-        calls.insert((epoch, slot), results);
+        if self.calls.get(slot).work == Work::Question {
+            self.held.questions.insert((epoch, slot));
+        } else {
+            self.held.bytes += results.bytes();
+            self.held.commits.insert((epoch, slot), results);
+        }
         self.release_durable();
         self.ask_durable();
     }
@@ -273,7 +265,7 @@ impl Client {
             let (_, held) = self.held.answers.pop_first().expect("just seen");
             self.release_answer(held, fate);
         }
-        while let Some((&(epoch, slot), _)) = self.held.questions.first_key_value() {
+        while let Some(&(epoch, slot)) = self.held.questions.first() {
             let status = match self.fate(epoch, &self.held.durable) {
                 Fate::NotYet => break,
                 Fate::Durable => Status::Decided(Outcome::Committed(epoch)),
@@ -351,12 +343,12 @@ impl Client {
     /// Asks for what waits, where that was not asked for yet.
     pub(super) fn ask_durable(&mut self) {
         let Held { commits, answers, questions, safe, durable, look_at, .. } = &mut self.held;
-        let newest = |calls: &BTreeMap<(Epoch, u32), _>| calls.last_key_value().map(|(key, _)| key.0);
-        let for_safety = newest(commits).max(answers.last_key_value().map(|(key, _)| key.0));
+        let for_safety =
+            commits.keys().next_back().map(|key| key.0).max(answers.keys().next_back().map(|key| key.0));
         let has_safe_epochs = self.cluster_version >= ClusterVersion::V25;
         let safe_request = if has_safe_epochs { Kind::SafeReq } else { Kind::DurableReq };
         for (epoch, mark, kind) in
-            [(for_safety, safe, safe_request), (newest(questions), durable, Kind::DurableReq)]
+            [(for_safety, safe, safe_request), (questions.last().map(|key| key.0), durable, Kind::DurableReq)]
         {
             let Some(epoch) = epoch else { continue };
             look_at.get_or_insert(self.now + LOOK_EVERY);
@@ -376,7 +368,7 @@ impl Client {
         let of_answers = answers.values().map(|held| held.answer.result_bytes());
         let bytes: usize = commits.values().map(Results::bytes).chain(of_answers).sum();
         assert_eq!(self.held.bytes, bytes, "bytes of results that wait for the disks");
-        for &(epoch, slot) in commits.keys().chain(questions.keys()) {
+        for &(epoch, slot) in commits.keys().chain(questions) {
             assert_eq!(self.calls.get(slot).stage, Stage::Held(epoch), "call {slot}");
         }
         assert_eq!(held, commits.len() + questions.len(), "calls that wait for the disks");

@@ -89,9 +89,9 @@ use twofold_proto::{
     view::View,
 };
 
-pub use self::origins::Origin;
+pub use self::{origins::Origin, restarts::check_restart};
 use crate::request::{
-    Answer, CatalogVersion, Dependency, Durability, Extension, HandedOut, Options, Policy, Request, Scope,
+    Answer, CatalogVersion, Dependency, Durability, HandedOut, Options, Policy, Request, Scope,
 };
 use calls::{Calls, Owner, Terms, Within};
 use catalog::Change;
@@ -621,39 +621,16 @@ impl Client {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         let (within, request) = match request {
-            Request::Within(scope, request) => match Extension::decode(scope, request) {
-                Ok(extension) => return self.submit_extension(token, extension),
-                Err(request) => match (self.resolve(scope, &request), *request) {
-                    (Ok(within), request) => (within, request),
-                    (Err(error), Request::Statement(statement)) => {
-                        return self.refuse_statement(token, &statement, error);
-                    }
-                    (Err(error), _) => return self.answer_error(token, error),
-                },
+            Request::Within(scope, request) => match (self.resolve(scope, &request), *request) {
+                (Ok(within), request) => (within, request),
+                (Err(error), Request::Statement(statement)) => {
+                    return self.refuse_statement(token, &statement, error);
+                }
+                (Err(error), _) => return self.answer_error(token, error),
             },
             request => (Within::Nothing, request),
         };
         self.submit_within(token, request, within);
-    }
-
-    fn submit_extension(&mut self, token: u64, extension: Extension) {
-        match extension {
-            Extension::BlindTransaction(operations, durability) => {
-                match self.require(ClusterVersion::V20, "blind transactions") {
-                    Ok(()) => {
-                        let (isolation, options) =
-                            (Default::default(), Options { durability, ..Options::default() });
-                        self.submit_transaction(token, operations, isolation, &options, Within::Blind);
-                    }
-                    Err(error) => self.answer_error(token, error),
-                }
-            }
-            Extension::OpenOptimisticSnapshot { handle, tables, is_exact } => {
-                let optimistic = self.optimistic_snapshot();
-                self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
-            }
-            Extension::DescribeSnapshot(handle) => self.describe_snapshot(token, handle),
-        }
     }
 
     #[inline]
@@ -663,11 +640,23 @@ impl Client {
             Request::OpenSnapshot { handle, tables, is_exact } => {
                 self.submit_snapshot(token, (handle, tables, is_exact), None)
             }
+            Request::OpenOptimisticSnapshot { handle, tables, is_exact } => {
+                let optimistic = self.optimistic_snapshot();
+                self.submit_snapshot(token, (handle, tables, is_exact), optimistic);
+            }
+            Request::DescribeSnapshot(handle) => self.describe_snapshot(token, handle),
             Request::Independent { operations, options } => {
                 self.submit_independent(token, operations, &options, within)
             }
             Request::Transaction { operations, isolation, options } => {
                 self.submit_transaction(token, operations, isolation, &options, within);
+            }
+            Request::BlindTransaction(operations, durability) => {
+                if let Err(error) = self.require(ClusterVersion::V20, "blind transactions") {
+                    return self.answer_error(token, error);
+                }
+                let options = Options { durability, ..Options::default() };
+                self.submit_transaction(token, operations, Default::default(), &options, Within::Blind);
             }
             Request::Statement(statement) => self.submit_statement(token, statement, within),
             Request::ScanStep { .. } => self.submit_scan(token, request, within),
@@ -676,7 +665,7 @@ impl Client {
             Request::AwaitDurable(epoch) => self.await_durable(token, epoch),
             Request::AwaitSafe(dependency) => {
                 let basis = Basis::new(dependency, self.terms(None, within));
-                self.hold_answer(Owner::Request(token), Answer::Safe, basis);
+                self.hold_answer(Owner::Request(token), Answer::Safe, basis, Vec::new());
             }
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),

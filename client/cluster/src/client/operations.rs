@@ -344,7 +344,7 @@ impl Client {
     pub(super) fn tell_dependent(&mut self, owner: Owner, result: Result<&[u8], Failure>, basis: Basis) {
         match owner {
             Owner::Operation(_) if basis.dependency.must_wait() => {
-                self.hold_answer(owner, Answer::Operations(Results::of(result)), basis);
+                self.hold_answer(owner, Answer::Operations(Results::of(result)), basis, vec![0]);
             }
             _ => {
                 self.note_in_batch(owner, basis.dependency);

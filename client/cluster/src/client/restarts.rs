@@ -24,6 +24,16 @@ use crate::request::{Answer, Request};
 /// How soon the workers are asked again for their latest epoch.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
+const RESTARTED: &str = "the cluster has restarted, which may have undone earlier commits";
+
+/// Checks that work which began after system restart `first` is still in it. 0 stands for a client that had no view yet.
+///
+/// # Errors
+/// A temporary error, if the `latest` restart is another.
+pub fn check_restart(first: u16, latest: u16) -> Result<(), Error> {
+    if [0, latest].contains(&first) { Ok(()) } else { Err(Error::new(ErrorCode::Timeout, RESTARTED)) }
+}
+
 /// Whether a change destroys or renames stored data. An earlier commit may hold the only other copy of that data.
 fn is_destructive(change: &CatalogChange, catalog: &Definitions) -> bool {
     let is_lasting = |name: &str| !Purpose::of(name).is_hidden();
@@ -110,15 +120,11 @@ fn not_made(reason: &str) -> Error {
     Error::new(ErrorCode::Timeout, format!("the schema was not changed: {reason}"))
 }
 
-/// Waits until all commits that were acknowledged so far are on disk. Fails unless the cluster is still in system restart `restart`,
-/// which is 0 if the client has no view yet.
+/// Waits until all commits that were acknowledged so far are on disk. Fails unless the cluster is still in system restart `restart`.
 async fn settle(port: &Port, restart: u16, deadline: Time) -> Result<(), String> {
-    const RESTARTED: &str = "the cluster has restarted, which may have undone earlier commits";
     let Some(epoch) = acknowledged_epoch(port, deadline).await? else { return Ok(()) };
     let latest = port.with(|client| client.view.restart).await;
-    if ![0, latest].contains(&restart) {
-        return Err(RESTARTED.into());
-    }
+    check_restart(restart, latest).map_err(|error| error.text)?;
     // Nothing has been committed since the state that the cluster loaded from its disks.
     if epoch.restart() < latest {
         return Ok(());

@@ -245,7 +245,7 @@ impl Client {
         }
     }
 
-    /// Answers a [`DescribeSnapshot`](crate::request::Extension::DescribeSnapshot).
+    /// Answers a [`DescribeSnapshot`](crate::request::Request::DescribeSnapshot).
     pub(super) fn describe_snapshot(&mut self, token: u64, handle: u64) {
         let number =
             self.snapshots.number(handle).and_then(|number| self.snapshots.reading(number).map(|_| number));
@@ -257,7 +257,7 @@ impl Client {
                     moment: snapshot.moment.expect("it is open"),
                     round_trips: u8::from(is_pinned) + u8::from(snapshot.has_awaited_seals),
                 };
-                self.answer(token, description.into());
+                self.answer(token, Answer::Described(description));
             }
             Err(error) => self.answer_error(token, error),
         }

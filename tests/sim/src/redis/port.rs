@@ -12,7 +12,7 @@ use std::{
 
 use twofold_apinode::{
     redis::{Cluster, Pending},
-    request::{Answer, CatalogVersion, End, Extension, Request},
+    request::{Answer, CatalogVersion, End, Request},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -151,7 +151,7 @@ impl Cluster for Port {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
         Box::pin(async move {
             let slot = Slot::default();
-            let is_blind = matches!(Extension::of(&request), Some(Extension::BlindTransaction(..)));
+            let is_blind = matches!(request, Request::BlindTransaction(..));
             self.exchange.borrow_mut().commands.push(Command::Submit(Box::new(request), slot.clone()));
             let answer = poll_fn(|_| slot.take().map_or(Poll::Pending, Poll::Ready)).await;
             let has_failed = match &answer {

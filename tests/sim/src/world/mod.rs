@@ -240,7 +240,7 @@ pub struct World {
     pub redo_is_slow: bool,
     /// The time of every request for a redo file, if it is not random.
     pub redo_time: Option<Duration>,
-    /// Likewise for a message between the threads of a process.
+    /// The time of every message between the threads of a process, if it is not random.
     pub hand_off_time: Option<Duration>,
     /// Whether redo segments must hold the records of large values.
     pub has_large_values: bool,

@@ -298,7 +298,7 @@ fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
 }
 
 #[test]
-fn the_replicas_of_a_new_view_close_an_epoch_anew() {
+fn the_replicas_of_a_new_view_close_an_epoch_again() {
     const HOP: Duration = Duration::from_millis(2);
     for (mutation, has_waited) in [(None, true), (Some(Mutation::CloseAcrossViews), false)] {
         // The periodic flushes come too late to make the epoch safe.

@@ -38,7 +38,7 @@ const TRACKED_KEYS: &str = "tracking-table-max-keys";
 const SLOW_LENGTH: &str = "slowlog-max-len";
 
 const FIXED: &[(&str, &str)] = &[
-    ("appendonly", "no"),
+    ("appendonly", "yes"),
     ("busy-reply-threshold", "5000"),
     ("client-query-buffer-limit", "1073741824"),
     ("cluster-enabled", "no"),
@@ -78,6 +78,7 @@ pub(super) fn eviction_policy(thread: &Thread) -> &'static str {
 
 fn settings(thread: &Thread) -> BTreeMap<String, String> {
     let derived = [
+        ("appendfsync", if thread.handle.durability().is_disk() { "always" } else { "everysec" }.into()),
         ("databases", DATABASES.to_string()),
         ("maxclients", thread.server.seats.most().to_string()),
         ("maxmemory-policy", eviction_policy(thread).into()),

@@ -116,12 +116,10 @@ pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]], is
             "Server" => section.server(thread, is_cluster),
             "Clients" => section.clients(&thread.server),
             "Memory" => section.memory(thread, usage),
-            "Persistence" => section.zeros(&[
-                "loading",
-                "rdb_bgsave_in_progress",
-                "aof_enabled",
-                "aof_rewrite_in_progress",
-            ]),
+            "Persistence" => {
+                section.zeros(&["loading", "rdb_bgsave_in_progress", "aof_rewrite_in_progress"]);
+                section.field("aof_enabled", 1);
+            }
             "Stats" => section.stats(&thread.server, usage),
             "Replication" => {
                 section.field("role", "master");

@@ -351,6 +351,9 @@ impl Fake {
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
             Request::OpenSnapshot { .. }
+            | Request::OpenOptimisticSnapshot { .. }
+            | Request::DescribeSnapshot(_)
+            | Request::BlindTransaction(..)
             | Request::AwaitDurable(_)
             | Request::AwaitSafe(_)
             | Request::Within(..)

@@ -3,7 +3,10 @@
 //! The cluster client holds a destructive change back until all earlier commits are on disk. It cannot know of a restart that
 //! has ended before it gets the change.
 
-use twofold_cluster_client::request::{Answer, Request};
+use twofold_cluster_client::{
+    client::check_restart,
+    request::{Answer, Request},
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableSet},
@@ -15,13 +18,7 @@ use crate::{error::SqlError, runner::Runner};
 impl Runner {
     /// Fails if the cluster has restarted since the running statement began.
     pub(in crate::runner) fn check_restart(&self) -> Result<(), Error> {
-        if [0, self.handle().system_restart()].contains(&self.began_after) {
-            return Ok(());
-        }
-        Err(Error::new(
-            ErrorCode::Timeout,
-            "the cluster has restarted, which may have undone earlier commits",
-        ))
+        check_restart(self.began_after, self.handle().system_restart())
     }
 
     /// Waits until the committed rows are durable, and returns their epoch. `None` means that a system restart rolled it back.

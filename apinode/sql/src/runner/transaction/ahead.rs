@@ -16,15 +16,14 @@ use super::{metadata_locks::WantedTable, open::EarlyHold};
 use crate::{
     bind::{Lock, tree::Statement},
     error::SqlError,
-    exec::{self, Execution, Halt, Pending, StoredRow, statement::Compiled},
+    exec::{self, Execution, Halt, statement::Compiled},
     expression::Context,
     runner::{
         handle::{Early, Handle},
-        output::{Output, Writer},
+        output::{Gate, Output},
         run::Runner,
     },
-    value::Datum,
-    wire::result::{DefinitionCache, Done, ResultColumn},
+    wire::result::Done,
 };
 
 /// The requests that the running query has not waited for.
@@ -56,42 +55,6 @@ impl Ahead {
             }
         }
         Ok(())
-    }
-}
-
-/// A writer that sends only the rows of a confirmed query.
-struct Confirming<'w> {
-    writer: &'w mut dyn Writer,
-    ahead: &'w Ahead,
-}
-
-impl Writer for Confirming<'_> {
-    fn rewind(&mut self) -> bool {
-        self.writer.rewind()
-    }
-
-    fn begin(&mut self, columns: &[ResultColumn]) {
-        self.writer.begin(columns);
-    }
-
-    fn begin_cached(&mut self, columns: &[ResultColumn], cache: &DefinitionCache) {
-        self.writer.begin_cached(columns, cache);
-    }
-
-    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
-        self.writer.row(columns, row)
-    }
-
-    fn stored_row(&mut self, columns: &[ResultColumn], row: &StoredRow<'_>) -> Option<bool> {
-        self.writer.stored_row(columns, row)
-    }
-
-    fn send(&mut self) -> Pending<'_, io::Result<()>> {
-        Box::pin(async {
-            self.ahead.confirm().await.map_err(|_| io::ErrorKind::Interrupted)?;
-            self.ahead.has_sent_rows.set(true);
-            self.writer.send().await
-        })
     }
 }
 
@@ -128,7 +91,12 @@ impl Runner {
         }
         let ahead = Rc::new(Ahead { hold, seals: OnceCell::new(), has_sent_rows: Cell::new(false) });
         self.metadata.ahead = Rc::downgrade(&ahead);
-        let mut writer = Confirming { writer: &mut *output.writer, ahead: &ahead };
+        let check = async || {
+            ahead.confirm().await.map_err(|_| io::ErrorKind::Interrupted)?;
+            ahead.has_sent_rows.set(true);
+            Ok(())
+        };
+        let mut writer = Gate { writer: &mut *output.writer, check };
         let mut confirming = Output::new(&mut writer);
         let result = exec::statement::execute(statement, execution, context, self, &mut confirming).await;
         output.rows = confirming.rows;

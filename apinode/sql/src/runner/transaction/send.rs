@@ -8,7 +8,7 @@ use crate::{
     expression::Context,
     runner::Runner,
 };
-use twofold_cluster_client::request::{Answer, End, Extension, Failure, Isolation, Operations, Results};
+use twofold_cluster_client::request::{Answer, End, Failure, Isolation, Operations, Request, Results};
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     format::ClusterVersion,
@@ -135,8 +135,8 @@ impl Runner {
     async fn commit_blind(&mut self, inserts: &[Operation]) -> Result<Option<Results>, Failure> {
         let operations =
             Encoder { binding: self.metadata.binding, ..Encoder::default() }.encode(inserts.iter(), &[]);
-        let request = Extension::BlindTransaction(operations, self.session.durability);
-        let result = match self.handle.submit(request.into()).await {
+        let request = Request::BlindTransaction(operations, self.session.durability);
+        let result = match self.handle.submit(request).await {
             Answer::Statement { results, .. } => Ok(Some(results)),
             Answer::Failed(failure) if failure.error.code.class() != ErrorClass::Unknown => return Ok(None),
             Answer::Failed(failure) => Err(failure),

@@ -7,7 +7,7 @@
 mod check;
 mod read;
 
-use twofold_apinode::request::{Answer, Extension, Failure, Request, Scope};
+use twofold_apinode::request::{Answer, Failure, Request, Scope};
 use twofold_proto::{
     config::{ClusterConfig, DEFAULT_SNAPSHOT_MEMORY},
     error::{ErrorClass, ErrorCode},
@@ -178,7 +178,7 @@ impl Snapshots {
             next_read: user.now,
         });
         let request = match is_optimistic {
-            true => Extension::OpenOptimisticSnapshot { handle, tables, is_exact }.into(),
+            true => Request::OpenOptimisticSnapshot { handle, tables, is_exact },
             false => Request::OpenSnapshot { handle, tables, is_exact },
         };
         user.ask(Waits::Open(snapshot), request)
