@@ -245,7 +245,7 @@ impl World {
             Event::Flush(place) => {
                 let thread = &mut self.threads[place];
                 thread.flushing = false;
-                let flushed = FromDisk::Flushed(thread.logged);
+                let flushed = FromDisk::Flushed { bytes: thread.logged, lacks_spare: false };
                 self.arrive(place, Mail::Said(Said::ToWorker(ToWorker::Disk(flushed))));
             }
         }

@@ -30,6 +30,7 @@ use crate::{
     page_cache,
     reserve::{Reserve, free_bytes},
     row_reads::{OpenFiles, read_range},
+    scheduling::request_short_slice,
     writer::Writer,
 };
 
@@ -95,6 +96,10 @@ pub fn start(
     let stream = lane(Lane::Stream, "stream")?;
     let mut rows = None;
     spawn("disk", move || {
+        // A durable commit wakes this thread three times, for a few microseconds each.
+        if let Err(error) = request_short_slice() {
+            tracing::debug!("cannot shorten the time slice of the disk thread: {error}");
+        }
         let log = LogLane {
             files: own_files,
             writer: Writer::new(),
@@ -124,7 +129,7 @@ pub fn start(
                         }
                     }
                     Effect::Worker(worker, message) => {
-                        let hold = matches!(message, FromDisk::Flushed(_)).then(&hold_node);
+                        let hold = matches!(message, FromDisk::Flushed { .. }).then(&hold_node);
                         to_worker(worker, message, hold);
                     }
                     Effect::Node(word) => to_node(word),

@@ -16,6 +16,7 @@ mod node;
 mod page_cache;
 mod reserve;
 mod row_reads;
+mod scheduling;
 mod shared_epoch;
 mod vitals;
 mod writer;

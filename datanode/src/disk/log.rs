@@ -162,8 +162,10 @@ impl Disk {
         assert!(fits, "{} bytes of records in segments of {}", records.len(), self.settings.segment_bytes);
         let log = &mut self.log;
         log.urgent |= urgent;
-        log.enqueue(Queued { worker, appended: records.len(), records, closed: Epoch::default() });
-        log.due.get_or_insert(now + self.settings.flush);
+        if !records.is_empty() {
+            log.enqueue(Queued { worker, appended: records.len(), records, closed: Epoch::default() });
+            log.due.get_or_insert(now + self.settings.flush);
+        }
     }
 
     /// Logs a closed epoch for the whole node once the last worker has closed it, and has that flushed at once.
@@ -174,9 +176,7 @@ impl Disk {
         records: Vec<u8>,
         (epoch, time): (Epoch, ClusterTime),
     ) {
-        if !records.is_empty() {
-            self.append(now, worker, records, false);
-        }
+        self.append(now, worker, records, false);
         // A worker can learn the cluster version first. Its commits then wait for complete epochs.
         if self.version < ClusterVersion::V25 {
             return;
@@ -275,10 +275,11 @@ impl Disk {
                 limit.clamp(*QUEUED_BYTES.start() as u128, *QUEUED_BYTES.end() as u128) as usize;
         }
         log.flushed = log.flushing.take().expect("a flush is in flight");
+        let lacks_spare = log.spare.is_empty();
         let (Log { written, told, .. }, workers) = (log, (0..).map(WorkerId));
         for (worker, (&flushed, &known)) in workers.zip(written.appended.iter().zip(&told.appended)) {
             if flushed > known {
-                effects.push(Effect::Worker(worker, FromDisk::Flushed(flushed)));
+                effects.push(Effect::Worker(worker, FromDisk::Flushed { bytes: flushed, lacks_spare }));
             }
             if written.closed > told.closed {
                 effects.push(Effect::Worker(worker, FromDisk::Closed(written.closed)));

@@ -235,8 +235,13 @@ pub enum FromDisk {
     Load(Arc<[u8]>, Arc<Horizon>),
     /// That was all: what was committed up to this epoch, and nothing later.
     LoadEnd(Epoch),
-    /// So many bytes of its records are on disk, of all that it has appended.
-    Flushed(u64),
+    /// Some of its records have been flushed.
+    Flushed {
+        /// How many bytes are on disk, of all that it has appended.
+        bytes: u64,
+        /// Whether the log is in its last segment, and stalls unless the next one is created before that is full.
+        lacks_spare: bool,
+    },
     /// The disk has all commits of the node's group up to this epoch, and a system restart can use them.
     Closed(Epoch),
     /// It is to begin a checkpoint.

@@ -246,7 +246,7 @@ impl Tested {
             FromDisk::Log(..) | FromDisk::Closed(_) => {
                 unreachable!("these tests read no stream, and close no epoch")
             }
-            FromDisk::Flushed(bytes) => {
+            FromDisk::Flushed { bytes, .. } => {
                 let state = &mut self.workers[usize::from(worker.0)];
                 state.flushed = bytes;
                 while let Some((_, epoch)) = state.complete.pop_front_if(|(needed, _)| *needed <= bytes) {

@@ -91,7 +91,7 @@ impl Worker {
 
     pub(super) fn on_slice_replicated(&mut self, number: u64) {
         match self.cx.pacing.take_paused(number) {
-            Some(job @ Job::Decide(..)) if !self.redo.disk_keeps_up(&self.cx, &self.cold) => {
+            Some(job @ Job::Decide(..)) if !self.redo.admit_slice(&mut self.cx, &self.cold) => {
                 self.cx.pacing.throttle(job)
             }
             Some(job) => self.cx.pacing.resume(job),

@@ -249,8 +249,12 @@ impl Cluster {
             if self.slow_disk == Some(node) {
                 continue;
             }
-            self.tell(node, ToWorker::Disk(FromDisk::Flushed(self.flushed[node])));
+            self.report_flush(node);
         }
+    }
+
+    fn report_flush(&mut self, node: usize) {
+        self.tell(node, ToWorker::Disk(FromDisk::Flushed { bytes: self.flushed[node], lacks_spare: false }));
     }
 
     fn adopt(&mut self, view: View) {

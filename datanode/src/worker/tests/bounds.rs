@@ -1,5 +1,7 @@
 //! What is too much is refused, and nothing grows without bound.
 
+use std::collections::BTreeMap;
+
 use proptest::{collection::vec, prelude::*};
 use twofold_proto::{
     ids::Version,
@@ -47,6 +49,26 @@ fn a_large_commit_is_logged_in_pieces() {
     for (node, before) in before.into_iter().enumerate() {
         assert!(cluster.flushed[node] - before > 5 * (MIB as u64 - 100), "node {node}");
     }
+}
+
+#[test]
+fn a_large_commit_logs_little_ahead_of_the_disk() {
+    let mut cluster = Cluster::with_memory(2, 64 << 20);
+    let mut names: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for name in cluster.names_at(0).take(40) {
+        names.entry(blob(OperationKind::Read, &name, 0).hash.partition(4)).or_default().push(name);
+    }
+    let names = names.values().flat_map(|names| &names[..3]);
+    let rows: Vec<_> = names.map(|name| blob(OperationKind::Insert, name, MIB - 100)).collect();
+    let before = cluster.flushed[0];
+    let logged_rows = |cluster: &Cluster| (cluster.flushed[0] - before) / (MIB as u64 - 100);
+    cluster.slow_disk = Some(0);
+    cluster.transaction(0, request(1, BEGIN | COMMIT), &rows);
+    cluster.settle();
+    assert_eq!((rows.len(), logged_rows(&cluster)), (6, 3));
+    cluster.report_flush(0);
+    cluster.settle();
+    assert_eq!(logged_rows(&cluster), 6);
 }
 
 impl Cluster {

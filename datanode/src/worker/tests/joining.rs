@@ -37,7 +37,7 @@ fn who_joins_copies_no_faster_than_its_disk_writes() {
     cluster.epoch(7);
     assert!(!cluster.carry(0, 1).contains(&Kind::CopyReq));
     cluster.slow_disk = None;
-    cluster.tell(0, ToWorker::Disk(FromDisk::Flushed(cluster.flushed[0])));
+    cluster.report_flush(0);
     cluster.epoch(8);
     assert!(cluster.carry(0, 1).contains(&Kind::CopyReq));
 }

@@ -240,6 +240,8 @@ pub struct World {
     pub redo_is_slow: bool,
     /// The time of every request for a redo file, if it is not random.
     pub redo_time: Option<Duration>,
+    /// The time to create a redo segment, if it is not random.
+    pub segment_time: Option<Duration>,
     /// The time of every message between the threads of a process, if it is not random.
     pub hand_off_time: Option<Duration>,
     /// Whether redo segments must hold the records of large values.
@@ -292,6 +294,7 @@ impl World {
             adapts_failure_timeout: false,
             redo_is_slow: false,
             redo_time: None,
+            segment_time: None,
             hand_off_time: None,
             has_large_values: false,
             disk_tables: None,

@@ -616,7 +616,11 @@ impl World {
             1..10 => self.random.between(1_000, 30_000),
             _ => self.random.between(20, 1_000),
         };
-        let time = self.redo_time.filter(|_| lane == Lane::Log).unwrap_or(Duration::from_micros(micros));
+        let time = self
+            .redo_time
+            .filter(|_| lane == Lane::Log)
+            .or(self.segment_time.filter(|_| is_long))
+            .unwrap_or(Duration::from_micros(micros));
         if lane == Lane::Log && matches!(request, Request::Sync(_) | Request::WriteThrough(..)) {
             self.processes[id.process].flushes += 1;
         }

@@ -119,6 +119,37 @@ fn small_commits_overtake_a_large_one() {
 }
 
 #[test]
+fn a_large_commit_leaves_the_last_segment_to_small_ones() {
+    const SEGMENT_TIME: Duration = Duration::from_millis(100);
+    let configure = |world: &mut World| world.speed.pace = Pace { slice: 300, least: 300 };
+    let mut console = Console::with(config(2, 2, 1, 2, 128), false, configure);
+    let (large, small) = (console.connect(0), console.connect(1));
+    console.run(&large, "CREATE TABLE big (id INT PRIMARY KEY, pad VARBINARY(1000))");
+    console.run(&large, "CREATE TABLE t (id INT PRIMARY KEY)");
+    console.run(&large, "BEGIN");
+    for id in 0..1500 {
+        console.run(&large, &format!("INSERT INTO big VALUES ({id}, REPEAT('x', 1000))"));
+    }
+    console.world.fix_latency(Duration::from_micros(100));
+    console.world.redo_time = Some(Duration::from_micros(200));
+    console.world.segment_time = Some(SEGMENT_TIME);
+    let began = console.world.now();
+    console.start(&large, "COMMIT");
+    for id in 0.. {
+        let sent = console.world.now();
+        console.run(&small, &format!("INSERT INTO t VALUES ({id})"));
+        let wait = console.world.now().since(sent);
+        assert!(wait < SEGMENT_TIME / 4, "commit {id} has waited for {wait:?}");
+        if large.has_reply() {
+            break;
+        }
+        console.pass(Duration::from_millis(2));
+    }
+    assert!(console.finish(&large).is_ok());
+    assert!(console.world.now().since(began) > SEGMENT_TIME, "the large commit has needed no new segment");
+}
+
+#[test]
 fn a_commit_waits_for_the_disk_of_either_replica() {
     let (mut console, session, _) = start(config(2, 2, 1, 2, 8));
     for place in console.world.places(Kind::Data) {

@@ -38,6 +38,8 @@ use crate::{
 const HANDED_BYTES: usize = 256 << 10;
 /// Bytes handed over and not on disk yet, past which a node that joins asks for no more partitions.
 const COPIED_AHEAD_BYTES: u64 = 16 << 20;
+/// Bytes of a node's redo that are not on disk yet, past which a large commit pauses. Durable commits wait behind them.
+const DECIDED_AHEAD_BYTES: u64 = 2 << 20;
 
 // What waits to be handed over, and a record of as much, of which the last row may be as long as one can be.
 const _: () = assert!(2 * HANDED_BYTES + ROW_BYTES_MAX + KEY_BYTES_MAX + 1024 < PAYLOAD_MAX);
@@ -73,6 +75,8 @@ pub(in crate::worker) struct Redo {
     /// Bytes that were handed over, and how many of them are on disk.
     handed: u64,
     flushed: u64,
+    /// Whether the log had no spare segment at the last flush.
+    lacks_spare: bool,
     /// Blocks that wait for the next event-loop iteration, or for memory.
     unloaded: VecDeque<(Arc<[u8]>, Arc<Horizon>)>,
     /// Whether all that was on disk has been loaded.
@@ -292,6 +296,17 @@ impl Redo {
         }
     }
 
+    /// Whether a large commit can log its next slice. It leaves the last segment to other commits. If it has to wait for a flush,
+    /// that starts at once.
+    pub fn admit_slice(&mut self, cx: &mut Context, cold: &Cold) -> bool {
+        let workers = cx.membership.view().member(cx.own.node).map_or(1, |member| member.workers);
+        if self.lacks_spare || self.handed - self.flushed > DECIDED_AHEAD_BYTES / u64::from(workers) {
+            self.append(cx, true);
+            return false;
+        }
+        !cold.awaits_spill(cx, 0)
+    }
+
     /// Whether the disk keeps up with what is copied to this node.
     pub fn disk_keeps_up(&self, cx: &Context, cold: &Cold) -> bool {
         self.handed - self.flushed <= COPIED_AHEAD_BYTES && !cold.awaits_spill(cx, 0)
@@ -313,7 +328,10 @@ impl Worker {
                 self.redo.load_blocks(&mut self.cx, &self.cold);
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
-            FromDisk::Flushed(bytes) => self.on_flushed(bytes),
+            FromDisk::Flushed { bytes, lacks_spare } => {
+                self.redo.lacks_spare = lacks_spare;
+                self.on_flushed(bytes);
+            }
             FromDisk::Closed(epoch) => {
                 self.closing.note_flushed(epoch);
                 self.safety.report(&mut self.cx, epoch);
@@ -327,7 +345,9 @@ impl Worker {
 
     fn on_flushed(&mut self, bytes: u64) {
         self.redo.flushed = bytes;
-        self.cx.pacing.unthrottle();
+        if !self.redo.lacks_spare {
+            self.cx.pacing.unthrottle();
+        }
         self.continue_copy_in();
         let mut durable = None;
         while let Some((_, epoch)) = self.redo.unflushed.pop_front_if(|(end, _)| *end <= bytes) {
