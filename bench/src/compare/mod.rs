@@ -8,6 +8,7 @@
 //! | `redis_benchmark` | the same for `redis-benchmark`, with its workloads |
 //! | `cluster` | finds the cluster that is measured |
 //! | `grpc` | the workloads of the `grpc` part |
+//! | `durability` | the workloads of the `durability` part |
 //! | `query_suites` | the `queries` part, which has its own MariaDB and report |
 //! | `everyday` | the `everyday` and `bulk` parts, likewise |
 //! | `semisync` | MariaDB with a semi-synchronous replica |
@@ -21,6 +22,7 @@
 
 mod cluster;
 pub mod delay;
+mod durability;
 mod everyday;
 mod grpc;
 mod outcome;
@@ -68,7 +70,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(10);
 /// Statements and transactions vary more than operations, so they are measured so many times as long.
 const SQL_TIMES: u32 = 4;
 const DBT2_SIZE: &str = "--warehouses 4";
-const DBT2_TERMINALS: &str = "--terminals 8";
+const DBT2_TERMINALS: &str = " --terminals 8";
 const DEFAULT_ATTEMPTS: u32 = 4;
 const DEFAULT_MEASURE: u32 = 2;
 const DEFAULT_ROWS: u64 = 500_000;
@@ -86,7 +88,8 @@ const VALKEY: &str = "valkey-server";
 /// otherwise TCP. Data nodes that run with --tcp-only make it TCP throughout.
 ///
 /// The cluster's setting `durability` applies to both sides: with `disk`, all other servers but memcached
-/// flush at each commit. The built-in targets and reference results are for `memory`.
+/// flush at each commit. The built-in targets and reference results are for `memory`, except in the group
+/// `durability`, which requires `disk` and changes the setting for its baselines.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     /// Management nodes of the cluster: HOST or HOST:PORT, separated by commas
@@ -174,6 +177,7 @@ struct Run {
     is_local: bool,
     /// Operations per second, if they are limited.
     rate: Option<f64>,
+    durability: Durability,
 }
 
 /// An element of the JSON output.
@@ -259,6 +263,7 @@ fn compare_workloads(arguments: &Arguments, has_other_work: bool) -> Result<Vec<
         .into_iter()
         .chain(grpc::WORKS)
         .chain(redis_benchmark::WORKS)
+        .chain(durability::works())
         .filter(|work| arguments.parts.contains(&work.part))
         .flat_map(semisync::with_counterpart)
         .filter(|work| work.name.contains(&arguments.only) || work.versus.contains(&arguments.only))
@@ -275,8 +280,11 @@ fn compare_workloads(arguments: &Arguments, has_other_work: bool) -> Result<Vec<
         works.iter_mut().for_each(|work| work.reference = None);
     }
     if cluster::config(arguments)?.durability.is_disk() {
-        // The built-in targets and references are those of `memory` durability.
-        works.iter_mut().for_each(|work| (work.target, work.reference) = (None, None));
+        // The other parts' targets and references are those of `memory` durability.
+        let others = works.iter_mut().filter(|work| work.part != Part::Durability);
+        others.for_each(|work| (work.target, work.reference) = (None, None));
+    } else if arguments.parts.contains(&Part::Durability) {
+        return Err("the group durability requires a cluster whose durability is disk".into());
     }
     if let Some(path) = &arguments.reference {
         reference::load(path, &mut works)?;
@@ -433,7 +441,12 @@ impl Comparison<'_> {
             .filter(|(_, server, _)| *server != Server::ReplicatedRedis)
             .collect();
         for (client, server, is_local) in sides {
-            let run = |words| Run { side: Side { server, client, words }, is_local, rate: None };
+            let run = |words| Run {
+                side: Side { server, client, words },
+                is_local,
+                rate: None,
+                durability: self.durability,
+            };
             match client {
                 Client::Memcached => drop(self.measure(run(FILL))?),
                 Client::RedisBenchmark => drop(self.measure(run(redis_benchmark::FILL))?),
@@ -456,8 +469,15 @@ impl Comparison<'_> {
 
     /// Twofold's and the other server's measurement at full load.
     fn runs(&self, work: &Work) -> [Run; 2] {
-        let run = |side, is_local| Run { side, is_local, rate: None };
-        [run(work.ours, false), run(work.theirs, self.has_unix_sockets && work.is_native())]
+        let ours = Run { side: work.ours, is_local: false, rate: None, durability: self.durability };
+        let is_in_memory = work.part == Part::Durability && work.theirs.server == Server::Twofold;
+        let theirs = Run {
+            side: work.theirs,
+            is_local: self.has_unix_sockets && work.is_native(),
+            durability: if is_in_memory { Durability::Memory } else { self.durability },
+            ..ours
+        };
+        [ours, theirs]
     }
 
     /// Compares works that have the same side of Twofold. Each round measures that side once.
@@ -481,7 +501,7 @@ impl Comparison<'_> {
         // The operations per second that one unit of the compared quantity stands for.
         let unit = match works[0].quantity {
             // redis-benchmark cannot limit its rate.
-            _ if works[0].part == Part::Redis => return Ok(outcomes),
+            _ if ours.side.client == Client::RedisBenchmark => return Ok(outcomes),
             _ if self.arguments.no_half_load => return Ok(outcomes),
             Quantity::PerSecond => 1.0,
             Quantity::PerMinute => 100.0 / Kind::NewOrder.share() as f64 / 60.0,
@@ -538,7 +558,7 @@ impl Comparison<'_> {
     }
 
     /// What the client is run with.
-    fn words(&self, Run { side, is_local, rate }: Run) -> String {
+    fn words(&self, Run { side, is_local, rate, durability }: Run) -> String {
         let Arguments { mgm, server, rows, measure, threads, .. } = self.arguments;
         let (mgm, port) = (mgm.join(","), self.port(side.server));
         let pids = self.pids(side.server).iter().map(u32::to_string).collect::<Vec<_>>().join(",");
@@ -552,7 +572,7 @@ impl Comparison<'_> {
         let what = rate.map_or(side.words.to_owned(), |rate| format!("--rate={rate:.0} {}", side.words));
         let target = match (side.client, side.server) {
             (Client::Lookup, _) => {
-                format!("lookup --mgm {mgm} --rows {rows} --durability {}", self.durability)
+                format!("lookup --mgm {mgm} --rows {rows} --durability {durability}")
             }
             (Client::Memcached, Server::Twofold) => {
                 format!("memcached --mgm {mgm} --server {server} --items {rows}")
@@ -565,8 +585,9 @@ impl Comparison<'_> {
             }
             (Client::Dbt2, _) => {
                 let times = format!("--warm-up 3 --measure {} --cool-down 0.2", SQL_TIMES * measure);
+                let terminals = if what.contains("--terminals") { "" } else { DBT2_TERMINALS };
                 return format!(
-                    "dbt2 run {what} {address} --mgm {mgm} --server-pids {pids} {DBT2_TERMINALS} {times}"
+                    "dbt2 run {what} {address} --mgm {mgm} --server-pids {pids}{terminals} {times}"
                 );
             }
             (Client::RedisBenchmark, server) => {
@@ -600,7 +621,17 @@ impl Comparison<'_> {
         format!("{program} {}", self.words(run))
     }
 
-    fn measure(&self, run @ Run { side, .. }: Run) -> Result<PhaseResult, Failure> {
+    fn measure(&self, run: Run) -> Result<PhaseResult, Failure> {
+        if run.durability == self.durability {
+            return self.run_client(run);
+        }
+        durability::set(self.arguments, run.durability)?;
+        let result = self.run_client(run);
+        durability::set(self.arguments, self.durability)?;
+        result
+    }
+
+    fn run_client(&self, run @ Run { side, .. }: Run) -> Result<PhaseResult, Failure> {
         if matches!(side.server, Server::Redis | Server::Valkey) && side.words.contains("fill") {
             self.competitors[&side.server][0].flush()?;
         }

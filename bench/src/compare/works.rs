@@ -89,6 +89,8 @@ pub enum Part {
     Redis,
     /// Batched reads over HTTP, against gRPC; runs only when named
     Http,
+    /// Durable commits, against `memory` durability and against servers that flush at each commit; runs only when named
+    Durability,
 }
 
 /// The same work on two servers, and what is to be reached.
@@ -118,7 +120,7 @@ pub struct Work {
 impl Work {
     /// Whether Twofold's client connects to the data nodes. It then uses their transport, and so must the other side's client.
     pub fn is_native(&self) -> bool {
-        self.ours.client == Client::Lookup || self.ours.words == NATIVE_DRIVER
+        self.ours.client == Client::Lookup || self.ours.words.starts_with(NATIVE_DRIVER)
     }
 }
 
@@ -198,7 +200,7 @@ const INSERTS: Work = Work {
     ..LOOKUP
 };
 
-const UPDATES: Work = Work {
+pub const UPDATES: Work = Work {
     name: "updates in batches",
     ours: native("--interface typed --definers 16 --in-flight 1600 --phases update"),
     theirs: redis("--connections 16 --pipeline 100 --phases set"),
@@ -394,12 +396,7 @@ pub const WORKS: [Work; 38] = [
 pub const FILL: &str = "--connections 16 --pipeline 100 --phases fill";
 
 /// Other targets, and what measures them.
-pub const NOT_MEASURED: [(Part, &str, &str); 4] = [
-    (
-        Part::Lookup,
-        "durability `disk`, 64 callers: 10,000 commits/s",
-        "twofold-bench lookup --mode callers --callers 64 --phases update --durability disk",
-    ),
+pub const NOT_MEASURED: [(Part, &str, &str); 3] = [
     (
         Part::Lookup,
         "memory overhead per 100-byte row: 40 bytes",
