@@ -20,7 +20,7 @@ import durable_workloads as work
 import suite
 from durable_workloads import FAILURES, ITEMS, KEYS, MEMORY_COUNTER, PATIENCE, TABLES, Client, Fact, Issued
 from local_cluster import report, twofold
-from redis_connection import until
+from redis_connection import Connection, until
 
 LAYOUT = os.environ["LAYOUT"]
 KILLS = int(os.environ.get("TWOFOLD_KILLS", "3"))
@@ -83,6 +83,17 @@ def test_a_commit_waits_for_the_flush_of_each_replica():
                 until(partial(has_rows, observer, table, keys.values()))
                 assert_waiting(replies)
             assert all(reply.result() for reply in replies.values())
+
+
+def test_replies_that_wait_are_charged_to_their_user():
+    redis, key = Connection(), f"charged{next(KEYS)}"
+    charged = "SELECT bytes FROM twofold.api_memory WHERE purpose = 'redis_buffers' AND bytes > 400000"
+    with Client(0, "memory") as observer, ThreadPoolExecutor(1) as pool:
+        with held(REPLICAS[0]):
+            replies = pool.submit(redis.pipeline, f"SETRANGE {key} 499999 x", f"GET {key}")
+            until(lambda: observer.sql(charged))
+        length, value = replies.result()
+    assert length == len(value) == 500_000
 
 
 def has_rows(client, table, keys):

@@ -8,7 +8,7 @@ use std::{
 use twofold_apinode::{redis::Stop, request::Dependency};
 use twofold_client::handle::Handle;
 
-use super::{clients::Signal, session::Session};
+use super::{clients::Signal, session::Session, socket::Broken};
 
 tokio::task_local! {
     /// Set while the connection that a task serves runs a pipeline. All connections of a thread share one engine.
@@ -59,6 +59,10 @@ impl Session {
         else {
             return;
         };
+        if let Err(fault) = self.socket.charge_unsent(&self.output.bytes) {
+            self.output.bytes.clear();
+            return self.disconnect(Broken::Overflow(fault));
+        }
         if let Err(error) = Box::pin(self.thread.handle.await_safe(dependency)).await {
             self.output.bytes.clear();
             self.fail(&Stop::from(error));

@@ -162,12 +162,18 @@ impl Socket {
             self.unsent.shrink(usize::MAX);
             return Poll::Ready(Ok(()));
         }
-        if let Some(share) = &self.share {
-            self.unsent.resize(share, output.len().saturating_sub(SMALL_BUFFER)).map_err(Broken::Overflow)?;
+        if self.share.is_some() {
+            self.charge_unsent(output).map_err(Broken::Overflow)?;
             // Many libraries write a whole pipeline before they read, and would deadlock if we stopped reading.
             ready!(self.poll_end(context))?;
         }
         Poll::Pending
+    }
+
+    /// Charges output that has to wait to the user's quota, until it is sent.
+    pub fn charge_unsent(&mut self, output: &[u8]) -> Result<(), Fault> {
+        let Some(share) = &self.share else { return Ok(()) };
+        self.unsent.resize(share, output.len().saturating_sub(SMALL_BUFFER))
     }
 
     /// Whether a part of the output has been written.
