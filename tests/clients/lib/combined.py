@@ -301,6 +301,8 @@ def test_http_and_grpc_reads_are_direct():
 def test_an_update_by_key_sends_only_its_replication():
     """The buddy gets one frame for each. The home node gets the request, through a pipe, and the buddy's answer."""
     sql = connect(SQL[0])
+    # A durable commit also exchanges the messages that close its epoch.
+    sql("SET durability = 'memory'")
 
     def is_only_replication(growth):
         return (
