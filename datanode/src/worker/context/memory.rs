@@ -87,8 +87,7 @@ impl Memory {
 impl Context {
     /// Derives this worker's shares from the settings of the node.
     pub fn divide_memory(&mut self) {
-        let workers =
-            u64::from(self.membership.view().member(self.own.node).map_or(1, |member| member.workers.max(1)));
+        let workers = u64::from(self.node_workers());
         let whole = self.config.transaction_memory;
         self.memory.transaction_share = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
         self.store.versions_mut().set_limit((self.config.snapshot_memory / workers) as usize);

@@ -160,6 +160,11 @@ impl Context {
         }
     }
 
+    /// The number of workers of this node, or 1 while it is no member.
+    pub fn node_workers(&self) -> u16 {
+        self.membership.view().member(self.own.node).map_or(1, |member| member.workers.max(1))
+    }
+
     /// A new number for something that waits. All parts draw from one series, so a ticket names its owner.
     pub fn ticket(&mut self) -> u64 {
         self.next_ticket += 1;

@@ -149,6 +149,11 @@ impl Pacing {
         self.jobs.extend(self.throttled.drain(..));
     }
 
+    /// Large commits stay throttled, so that they leave the last redo segment to other commits.
+    pub fn unthrottle_writes(&mut self) {
+        self.jobs.extend(self.throttled.extract_if(.., |job| !matches!(job, Job::Decide(..))));
+    }
+
     /// Whether a job or a takeover can be continued at once.
     pub fn has_work(&self) -> bool {
         !self.jobs.is_empty() || self.has_takeovers

@@ -52,7 +52,7 @@ enum Stage {
 
 /// The bytes to sweep after these changes.
 fn swept_bytes(cx: &Context, changes: &Changes) -> u64 {
-    let workers = cx.membership.view().member(cx.own.node).map_or(1, |member| u64::from(member.workers));
+    let workers = u64::from(cx.node_workers());
     (SWEPT_PER_CHANGED * changes.bytes()).max(cx.store.used_bytes() * workers / CHECKPOINTS_MAX).max(1)
 }
 

@@ -145,7 +145,7 @@ fn peers(cx: &Context) -> impl Iterator<Item = Endpoint> {
     let (view, map, own) = (cx.membership.view(), cx.membership.map(), cx.own);
     let replicas = (0..map.partitions()).map(|number| map.replicas(PartitionId(number)));
     let shared = replicas.filter(move |replicas| replicas.iter().any(|replica| replica.endpoint == own));
-    let own_workers = view.member(own.node).map_or(1, |member| member.workers);
+    let own_workers = cx.node_workers();
     let buddies = view.buddies(&cx.config, own.node).filter_map(|buddy| view.member(buddy));
     let counterparts = buddies.flat_map(move |buddy| {
         let is_counterpart = move |&worker: &u16| {

@@ -299,8 +299,8 @@ impl Redo {
     /// Whether a large commit can log its next slice. It leaves the last segment to other commits. If it has to wait for a flush,
     /// that starts at once.
     pub fn admit_slice(&mut self, cx: &mut Context, cold: &Cold) -> bool {
-        let workers = cx.membership.view().member(cx.own.node).map_or(1, |member| member.workers);
-        if self.lacks_spare || self.handed - self.flushed > DECIDED_AHEAD_BYTES / u64::from(workers) {
+        if self.lacks_spare || self.handed - self.flushed > DECIDED_AHEAD_BYTES / u64::from(cx.node_workers())
+        {
             self.append(cx, true);
             return false;
         }
@@ -345,8 +345,9 @@ impl Worker {
 
     fn on_flushed(&mut self, bytes: u64) {
         self.redo.flushed = bytes;
-        if !self.redo.lacks_spare {
-            self.cx.pacing.unthrottle();
+        match self.redo.lacks_spare {
+            true => self.cx.pacing.unthrottle_writes(),
+            false => self.cx.pacing.unthrottle(),
         }
         self.continue_copy_in();
         let mut durable = None;
