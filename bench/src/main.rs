@@ -98,6 +98,11 @@ enum Command {
 /// Exit code when a check has failed.
 const EXIT_CHECK_FAILED: u8 = 3;
 
+fn own_program() -> Result<String, Failure> {
+    let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+    Ok(program.display().to_string())
+}
+
 /// Why it could not be done, for people.
 #[derive(Debug)]
 struct Failure(String);

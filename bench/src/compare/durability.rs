@@ -1,6 +1,6 @@
 //! The `durability` part: durable commits against the cluster's own `memory` mode, and against servers that flush at each commit.
 
-use std::{thread::sleep, time::Duration};
+use std::{path::Path, thread::sleep, time::Duration};
 
 use twofold_proto::Durability;
 
@@ -8,7 +8,7 @@ use super::{
     Arguments, servers,
     works::{Client, Part, Quantity, Server, Side, Work},
 };
-use crate::Failure;
+use crate::{Failure, own_program};
 
 /// How long the API nodes are given to learn a new setting.
 const SETTING_TIME: Duration = Duration::from_millis(300);
@@ -61,7 +61,7 @@ pub fn works() -> impl Iterator<Item = Work> {
 
 /// Changes the cluster's setting with the `twofold` program beside this one.
 pub fn set(arguments: &Arguments, durability: Durability) -> Result<(), Failure> {
-    let program = std::env::current_exe().map_err(|error| error.to_string())?.with_file_name("twofold");
+    let program = Path::new(&own_program()?).with_file_name("twofold");
     let words = format!("config set durability {durability} --mgm {}", arguments.mgm.join(","));
     servers::run(&program.display().to_string(), words.split(' '))?;
     sleep(SETTING_TIME);

@@ -52,6 +52,7 @@ use crate::{
     Failure, Verdict,
     cpu::{Process, Processes},
     dbt2::transactions::Kind,
+    own_program,
     queries::{self, SuiteResult},
     report::{self, CpuResult, LatencyResult, PhaseResult},
 };
@@ -70,7 +71,6 @@ const CONNECT_TIME: Duration = Duration::from_secs(10);
 /// Statements and transactions vary more than operations, so they are measured so many times as long.
 const SQL_TIMES: u32 = 4;
 const DBT2_SIZE: &str = "--warehouses 4";
-const DBT2_TERMINALS: &str = " --terminals 8";
 const DEFAULT_ATTEMPTS: u32 = 4;
 const DEFAULT_MEASURE: u32 = 2;
 const DEFAULT_ROWS: u64 = 500_000;
@@ -585,10 +585,7 @@ impl Comparison<'_> {
             }
             (Client::Dbt2, _) => {
                 let times = format!("--warm-up 3 --measure {} --cool-down 0.2", SQL_TIMES * measure);
-                let terminals = if what.contains("--terminals") { "" } else { DBT2_TERMINALS };
-                return format!(
-                    "dbt2 run {what} {address} --mgm {mgm} --server-pids {pids}{terminals} {times}"
-                );
+                return format!("dbt2 run {what} {address} --mgm {mgm} --server-pids {pids} {times}");
             }
             (Client::RedisBenchmark, server) => {
                 let port = if server == Server::Twofold { self.redis_port } else { port };
@@ -636,6 +633,10 @@ impl Comparison<'_> {
             self.competitors[&side.server][0].flush()?;
         }
         let servers = || Processes::find(&self.pids(side.server), [].into_iter());
+        // After its round, MariaDB goes on writing pages and applying its replica's log.
+        if self.competitors.contains_key(&Server::ReplicatedMariaDb) {
+            Processes::find(&self.pids(Server::ReplicatedMariaDb), [].into_iter())?.rest();
+        }
         match side.client {
             Client::Sysbench => {
                 return sysbench::measure(&self.words(run), servers()?, SQL_TIMES * self.arguments.measure);
@@ -660,11 +661,6 @@ impl Comparison<'_> {
         let measured: Measured = serde_json::from_str(&text).map_err(wrong)?;
         measured.results.into_iter().last().ok_or_else(|| "no phase was run".into())
     }
-}
-
-fn own_program() -> Result<String, Failure> {
-    let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    Ok(program.display().to_string())
 }
 
 /// What a measurement by keys writes.

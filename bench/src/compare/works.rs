@@ -120,7 +120,7 @@ pub struct Work {
 impl Work {
     /// Whether Twofold's client connects to the data nodes. It then uses their transport, and so must the other side's client.
     pub fn is_native(&self) -> bool {
-        self.ours.client == Client::Lookup || self.ours.words.starts_with(NATIVE_DRIVER)
+        self.ours.client == Client::Lookup || self.ours.words.starts_with("--driver native")
     }
 }
 
@@ -168,12 +168,12 @@ const fn valkey(work: Work, versus: &'static str) -> Work {
 /// DBT2 on MariaDB, and here as it is said.
 const fn dbt2(name: &'static str, words: &'static str, target: f64) -> Work {
     let ours = Side { server: Server::Twofold, client: Client::Dbt2, words };
-    let theirs = Side { server: Server::MariaDb, words: "--driver sql", ..ours };
+    let theirs = Side { server: Server::MariaDb, words: SQL_DRIVER, ..ours };
     let (part, quantity) = (Part::Dbt2, Quantity::PerMinute);
     Work { part, name, ours, theirs, versus: "MariaDB by SQL", quantity, target: Some(target), ..LOOKUP }
 }
 
-const NATIVE_DRIVER: &str = "--driver native";
+const SQL_DRIVER: &str = "--driver sql --terminals 8";
 const SETS_BY_50: &str = "--connections 50 --phases set";
 const GETS_BY_50: &str = "--connections 50 --phases get";
 
@@ -256,7 +256,7 @@ const CALLERS_UPDATES: Work = Work {
 };
 
 const PROCEDURES: Work = {
-    let work = dbt2("DBT2 by stored procedures", "--driver procedures", 2.0);
+    let work = dbt2("DBT2 by stored procedures", "--driver procedures --terminals 8", 2.0);
     Work {
         theirs: Side { server: Server::MariaDb, ..work.ours },
         versus: "MariaDB by stored procedures",
@@ -387,9 +387,9 @@ pub const WORKS: [Work; 38] = [
     sysbench("oltp_insert", 1.5),
     postgresql("oltp_insert"),
     LOAD,
-    dbt2("DBT2 by SQL", "--driver sql", 1.2),
+    dbt2("DBT2 by SQL", SQL_DRIVER, 1.2),
     PROCEDURES,
-    dbt2("DBT2, native client", NATIVE_DRIVER, 5.0),
+    dbt2("DBT2, native client", "--driver native --terminals 8", 5.0),
 ];
 
 /// How items are put where they are to be there: not measured.

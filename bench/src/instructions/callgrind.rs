@@ -12,7 +12,7 @@ use std::{
 use tempfile::TempDir;
 
 use super::Arguments;
-use crate::{Failure, compare::run_program};
+use crate::{Failure, compare::run_program, own_program};
 
 pub const MGM_PORT: u16 = 1186;
 pub const SQL_PORT: u16 = 3306;
@@ -56,7 +56,7 @@ impl Cluster {
         let (root, offset) = (dir.path(), arguments.offset);
         let programs = match &arguments.programs {
             Some(programs) => fs::canonicalize(programs).map_err(about(programs))?,
-            None => own_program()?.with_file_name(""),
+            None => Path::new(&own_program()?).with_file_name(""),
         };
         if TcpStream::connect((Ipv4Addr::LOCALHOST, MGM_PORT + offset)).is_ok() {
             return Err(format!("port {} is already in use; see --offset", MGM_PORT + offset).into());
@@ -197,10 +197,6 @@ pub fn callgrind(output: &Path) -> Command {
     command.args(["--tool=callgrind", "--fair-sched=yes", "--quiet"]);
     command.arg(format!("--callgrind-out-file={}.out", output.display()));
     command
-}
-
-pub fn own_program() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|error| format!("cannot find this program: {error}").into())
 }
 
 fn pipes(dir: &Path) -> String {

@@ -14,11 +14,12 @@ use twofold_proto::random::Random;
 
 use super::{
     Arguments,
-    callgrind::{Cluster, GRPC_PORT, MEMCACHED_PORT, MGM_PORT, REDIS_PORT, SQL_PORT, callgrind, own_program},
+    callgrind::{Cluster, GRPC_PORT, MEMCACHED_PORT, MGM_PORT, REDIS_PORT, SQL_PORT, callgrind},
 };
 use crate::{
     Failure,
     compare::{self, Sample, run_program},
+    own_program,
     queries::{Login, Server},
     report::PhaseResult,
 };
@@ -182,7 +183,7 @@ fn count_key_operations(arguments: &Arguments, report: &mut dyn FnMut(&str, f64)
     let mut fills: Vec<&str> = workloads.iter().map(|workload| &*workload.fill).collect();
     fills.dedup();
     for fill in fills {
-        run_program(&own_program()?.to_string_lossy(), fill.split(' '))?;
+        run_program(&own_program()?, fill.split(' '))?;
     }
     cluster.instrument()?;
     for workload in &workloads {
