@@ -162,8 +162,8 @@ impl Socket {
             self.unsent.shrink(usize::MAX);
             return Poll::Ready(Ok(()));
         }
+        self.charge_unsent(output).map_err(Broken::Overflow)?;
         if self.share.is_some() {
-            self.charge_unsent(output).map_err(Broken::Overflow)?;
             // Many libraries write a whole pipeline before they read, and would deadlock if we stopped reading.
             ready!(self.poll_end(context))?;
         }

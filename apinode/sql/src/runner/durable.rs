@@ -39,9 +39,13 @@ impl UsedTables {
         }
     }
 
-    /// Whether a session with this choice waits for the dependency.
+    /// Whether a session with this choice waits for the dependency. Within a transaction, only commits wait.
     #[inline]
-    fn are_durable(self, choice: Option<Durability>, dependency: Dependency, host: &dyn Host) -> bool {
+    fn awaits(self, choice: Option<Durability>, in_transaction: bool, host: &dyn Host) -> bool {
+        let dependency = host.dependency();
+        if dependency.is_empty() || in_transaction && !dependency.has_commit {
+            return false;
+        }
         let of_tables = || {
             dependency.is_durable || self.has_disk || self.has_default && host.default_durability().is_disk()
         };
@@ -72,12 +76,15 @@ impl Runner {
         result: &Result<Outcome, Stop>,
     ) -> Option<Dependency> {
         let commits = matches!(statement, Statement::Transaction(Transaction::Commit { .. }));
-        let is_open = self.transaction.is_alive();
-        if is_open && !commits && !self.handle.dependency().has_commit {
+        let in_transaction = self.transaction.is_alive() && !commits;
+        let awaits = self.used_tables.awaits(self.session.durability, in_transaction, &*self.handle);
+        if in_transaction && !self.handle.dependency().has_commit {
             return None;
         }
         let dependency = self.handle.take_dependency();
-        let used = if is_open && !commits { self.used_tables } else { std::mem::take(&mut self.used_tables) };
+        if !in_transaction {
+            self.used_tables = UsedTables::default();
+        }
         let says_nothing = || match result {
             Ok(_) => matches!(statement, Statement::Transaction(Transaction::Rollback { .. })),
             Err(Stop::Failed(error)) => error
@@ -86,18 +93,12 @@ impl Runner {
                 .is_some_and(|failure| failure.error.code.class() != ErrorClass::Permanent),
             Err(Stop::Gone(_)) => true,
         };
-        let waits = !dependency.is_empty()
-            && used.are_durable(self.session.durability, dependency, &*self.handle)
-            && (dependency.has_commit || !says_nothing());
-        waits.then_some(dependency)
+        (awaits && (dependency.has_commit || !says_nothing())).then_some(dependency)
     }
 
     /// Waits for the commit that precedes a statement that could not be bound. The client is told that statement's error either way.
     pub(super) async fn await_implicit_commit(&mut self) {
-        let dependency = self.handle.dependency();
-        if dependency.has_commit
-            && self.used_tables.are_durable(self.session.durability, dependency, &*self.handle)
-        {
+        if self.used_tables.awaits(self.session.durability, true, &*self.handle) {
             _ = await_safe(&*self.handle, self.handle.take_dependency()).await;
         }
     }
@@ -116,15 +117,11 @@ impl Runner {
         let choice = self.session.durability;
         let in_transaction = self.transaction.is_open() || !self.session.autocommit;
         let check = async || {
-            let dependency = host.dependency();
-            if dependency.is_empty()
-                || in_transaction && !dependency.has_commit
-                || !used.are_durable(choice, dependency, &*host)
-            {
+            if !used.awaits(choice, in_transaction, &*host) {
                 return Ok(());
             }
             // A writer can only report that its client is gone, so the cause is kept aside.
-            await_safe(&*host, dependency).await.map_err(|error| {
+            await_safe(&*host, host.dependency()).await.map_err(|error| {
                 failure.set(Some(error));
                 io::ErrorKind::Interrupted.into()
             })

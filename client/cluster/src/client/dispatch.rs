@@ -236,7 +236,7 @@ impl Client {
                 return Err(Blocked::Full(Error::new(ErrorCode::Overloaded, text)));
             }
             call.token.commit_number = self.session.next_commit();
-            // No frame may have brought an epoch since a system restart, whose workers know no outcome from before it.
+            // After a system restart, `self.epoch` can still be from before it, and workers report such a token as expired.
             call.token.epoch = self.epoch.max(Epoch::new(self.view.restart, 0));
             call.committing = true;
         }
