@@ -467,7 +467,8 @@ fn launch(
     Ok(Launched { id, frontends: frontends.map(|(id, _)| id), name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement, durability, what Redis clients are told or the limits of SQL statements.
+/// Whether a variable of the environment stands for an option of a node, other than logging, security, transport, placement,
+/// durability, Redis discovery or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let inherited = [
