@@ -168,9 +168,9 @@ pub struct Scan {
     api: Api,
     /// Table name
     table: String,
-    /// Maximum number of rows
-    #[arg(long, value_name = "COUNT", default_value_t = 100)]
-    limit: u64,
+    /// Maximum number of rows [default: all]
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<u64>,
     /// Print JSON, one row per line
     #[arg(long)]
     json: bool,
@@ -298,6 +298,9 @@ impl Scan {
     /// If it cannot be done.
     pub async fn run(self) -> Result<ExitCode, Failure> {
         let Scan { api, table, limit, json } = self;
-        rows::scan(&mut api.connect().await?, table, limit, json).await.map(|()| ExitCode::SUCCESS)
+        // In a request, 0 means no limit.
+        rows::scan(&mut api.connect().await?, table, limit.unwrap_or(0), json)
+            .await
+            .map(|()| ExitCode::SUCCESS)
     }
 }

@@ -17,9 +17,9 @@ pub struct Conflicts {
     /// Only conflicts in this table, as DATABASE.TABLE
     #[arg(long, value_name = "TABLE")]
     table: Option<String>,
-    /// Number of conflicts to list, up to 100000
-    #[arg(long, value_name = "COUNT", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=100_000))]
-    limit: u64,
+    /// Maximum number of conflicts [default: all]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
     /// Print JSON, one line per conflict
     #[arg(long)]
     json: bool,
@@ -31,8 +31,10 @@ impl Conflicts {
             vec![["DETECTED", "TABLE", "KEY", "WINNER", "REMOTE SITE", "LOSING ROW"].map(String::from)];
         // The table is created when the first active-active link starts.
         if let Ok(table) = cluster.table(CONFLICTS_TABLE) {
-            let mut scan =
-                cluster.scan(&table).by_index("detected_at", None::<Value>).descending().limit(self.limit);
+            let mut scan = cluster.scan(&table).by_index("detected_at", None::<Value>).descending();
+            if let Some(limit) = self.limit {
+                scan = scan.limit(limit);
+            }
             if let Some(name) = &self.table {
                 let name = name.strip_prefix("twofold.").unwrap_or(name);
                 scan = scan.when(Condition::compare("table_name", Comparison::Equal, name));
