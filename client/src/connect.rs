@@ -132,7 +132,6 @@ impl Owner<Client> for ClientOwner {
             }
             Effect::Config(config) => {
                 self.directory.publish(&config);
-                self.learned.is_memory_default.store(!config.durability.is_disk(), Ordering::Relaxed);
                 self.tables.map_keys(&config.memcached);
             }
             Effect::Serves(serves) => (self.connected, self.is_serving_stale) = (serves, true),
@@ -155,6 +154,7 @@ impl Owner<Client> for ClientOwner {
         }
         // Whoever gets an answer of this step must find its epoch here.
         self.learned.epoch.store(client.epoch().0, Ordering::Relaxed);
+        self.learned.is_memory_default.store(!client.default_durability().is_disk(), Ordering::Relaxed);
     }
 
     #[inline]

@@ -24,7 +24,7 @@ use twofold_proto::{
 pub use self::sql_profile::{parse_profile, write_with_sql};
 pub(crate) use self::{
     roster::check_nodes,
-    sql_profile::{LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE, in_effect},
+    sql_profile::{DURABILITY, LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE, in_effect},
 };
 
 /// The most management nodes that a cluster can have.
@@ -194,7 +194,7 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
         "redis_port" | "http_port" => ClusterVersion::V12,
         SQL_PROFILE => ClusterVersion::V14,
         READ_ONLY => ClusterVersion::V15,
-        "durability" => ClusterVersion::V25,
+        DURABILITY => ClusterVersion::V25,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }

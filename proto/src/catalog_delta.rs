@@ -10,6 +10,7 @@ use minicbor::{Decode, Encode};
 use crate::{
     catalog::{CatalogTable, Definitions},
     constraint::Constraints,
+    globals::Globals,
     ids::TableId,
     message::{Catalog, CatalogChange},
     replication::Replication,
@@ -47,6 +48,9 @@ pub struct CatalogDelta {
     /// See [`CatalogDelta::dropping`].
     #[n(8)]
     drops: Option<Vec<CatalogChange>>,
+    /// The new values of SET GLOBAL, if any has changed.
+    #[n(9)]
+    pub globals: Option<Globals>,
 }
 
 /// Everything that a catalog holds about one table.
@@ -128,6 +132,7 @@ impl CatalogDelta {
             views: Splice::between(&old.views, &new.views),
             programs: Splice::between(&old.programs, &new.programs),
             replication: (old.replication != new.replication).then(|| new.replication.clone()),
+            globals: (old.globals != new.globals).then(|| new.globals.clone()),
             drops: None,
         }
     }
@@ -175,6 +180,9 @@ impl CatalogDelta {
         if let Some(replication) = &self.replication {
             catalog.replication.clone_from(replication);
         }
+        if let Some(globals) = &self.globals {
+            catalog.globals.clone_from(globals);
+        }
         Ok(())
     }
 
@@ -220,6 +228,7 @@ impl Definitions {
             views,
             programs,
             replication: (self.replication != new.replication).then(|| (*new.replication).clone()),
+            globals: (self.globals != new.globals).then(|| (*new.globals).clone()),
             drops: None,
         }
     }
@@ -251,6 +260,9 @@ impl Definitions {
         }
         if let Some(replication) = &delta.replication {
             self.replication = Arc::new(replication.clone());
+        }
+        if let Some(globals) = &delta.globals {
+            self.globals = Arc::new(globals.clone());
         }
         Ok(())
     }
@@ -316,6 +328,7 @@ mod tests {
             }
             catalog.views = views.into_iter().map(|name| SqlView { name, ..SqlView::default() }).collect();
             catalog.replication.site = site;
+            catalog.globals.variables.extend((version % 2 == 0).then(|| ("a".into(), version.to_string())));
             catalog
         })
     }

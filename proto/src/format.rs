@@ -192,8 +192,11 @@ impl ClusterVersion {
             }
             // Every replica applies a patch, and an older one would ignore these options.
             CatalogChange::Patch(delta) if self < ClusterVersion::V25 => {
-                let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
-                entries.find_map(|entry| self.missing_option(&TableDef::from_stored(&entry.table)))
+                CatalogDelta::parse(delta).ok().and_then(|delta| {
+                    let of_tables = (delta.tables.iter())
+                        .find_map(|entry| self.missing_option(&TableDef::from_stored(&entry.table)));
+                    of_tables.or(delta.globals.map(|_| ("SET GLOBAL", ClusterVersion::V25)))
+                })
             }
             _ => None,
         };

@@ -28,6 +28,7 @@ pub mod filter;
 pub mod format;
 #[doc(hidden)]
 pub mod global_index;
+pub mod globals;
 pub mod hidden;
 pub mod ids;
 pub mod index;

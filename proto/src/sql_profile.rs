@@ -4,6 +4,7 @@
 //! As with the key for transaction tokens, the values are the column defaults of an empty, hidden table.
 
 use crate::{
+    Durability,
     catalog::{CatalogTable, Definitions, Purpose},
     error::{Error, ErrorCode},
     ids::TableId,
@@ -60,6 +61,8 @@ pub struct SqlSettings {
     pub has_lock_wait_timeout: bool,
     /// `read_only`, which applies to all protocols. Requires cluster version 15.
     pub is_read_only: bool,
+    /// [`Globals::durability`](crate::globals::Globals::durability).
+    pub durability: Option<Durability>,
 }
 
 /// The error for changing `what` while `read_only` is set.
@@ -71,7 +74,8 @@ pub fn refused_as_read_only(what: &str) -> Error {
 impl Definitions {
     /// The settings that it holds.
     pub fn sql_settings(&self) -> SqlSettings {
-        self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(&table.stored)).unwrap_or_default()
+        let settings = self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(&table.stored));
+        SqlSettings { durability: self.globals.durability, ..settings.unwrap_or_default() }
     }
 
     /// Whether `read_only` is set and covers this table. Temporary tables, the cluster's own records and Redis subscriptions
@@ -96,7 +100,8 @@ impl SqlSettings {
 
     /// The settings that a catalog holds.
     pub fn of(catalog: &Catalog) -> SqlSettings {
-        catalog.table(SQL_SETTINGS_TABLE).map(SqlSettings::in_table).unwrap_or_default()
+        let settings = catalog.table(SQL_SETTINGS_TABLE).map(SqlSettings::in_table);
+        SqlSettings { durability: catalog.globals.durability, ..settings.unwrap_or_default() }
     }
 
     fn in_table(table: &Table) -> SqlSettings {
@@ -110,6 +115,7 @@ impl SqlSettings {
             has_repeatable_read: flag("has_repeatable_read"),
             has_lock_wait_timeout: flag("has_lock_wait_timeout"),
             is_read_only: flag("is_read_only"),
+            durability: None,
         }
     }
 
@@ -118,7 +124,8 @@ impl SqlSettings {
         if let Some(old) = catalog.table(SQL_SETTINGS_TABLE) {
             catalog.remove(old.id);
         }
-        if self == SqlSettings::default() {
+        catalog.globals.durability = self.durability;
+        if (SqlSettings { durability: None, ..self }) == SqlSettings::default() {
             return;
         }
         let flag = |name, value| Column::new(name, ColumnType::Bool).with_default(Value::Bool(value));

@@ -88,15 +88,16 @@ impl Durations {
     /// Something has ended that had begun then. What it was is asked only if it is logged.
     #[inline]
     pub fn ended(&self, began: Instant, what: impl FnOnce() -> Slow) {
-        self.record(began.elapsed().as_nanos() as u64, what);
+        self.record(began.elapsed().as_nanos() as u64, None, what);
     }
 
-    /// Like [`Durations::ended`], for a caller that has already read the clock.
+    /// Like [`Durations::ended`], for a caller that has already read the clock. Unless the log is off, `limit_ns` replaces its threshold.
     #[inline]
-    pub(crate) fn record(&self, ns: u64, what: impl FnOnce() -> Slow) {
+    pub(crate) fn record(&self, ns: u64, limit_ns: Option<u64>, what: impl FnOnce() -> Slow) {
         self.counts[Times::bucket(ns)].fetch_add(1, Ordering::Relaxed);
         self.total_ns.fetch_add(ns, Ordering::Relaxed);
-        if ns > SLOW_NS.load(Ordering::Relaxed) && has_room() {
+        let threshold = SLOW_NS.load(Ordering::Relaxed);
+        if ns > limit_ns.unwrap_or(threshold) && threshold != u64::MAX && has_room() {
             self.log(ns, what());
         }
     }

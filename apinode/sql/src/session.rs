@@ -1,5 +1,6 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
+pub(crate) mod globals;
 mod locale;
 mod registry;
 pub(crate) mod variables;
@@ -9,6 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use twofold_proto::{
     collation::{Collation, Collator},
     format::ClusterVersion,
+    globals::Globals,
     limits::VALUE_BYTES_MAX,
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
 };
@@ -193,6 +195,8 @@ pub struct ClusterSettings {
     pub idle_transaction: Duration,
     /// Whether `repeatable_read` is `snapshot`.
     pub snapshot_repeatable_read: bool,
+    /// `durability`, unless it has been set online.
+    pub durability: Durability,
 }
 
 /// The cluster's role in replication between clusters.
@@ -276,6 +280,10 @@ pub struct Session {
     snapshot_repeatable_read: Option<bool>,
     /// The cluster's `sql_profile` when the last statement began. The server's own sessions have the default.
     sql: SqlSettings,
+    /// The values of SET GLOBAL when the last statement began; `None` if the session does not follow them.
+    globals: Option<Arc<Globals>>,
+    /// `long_query_time`, unless it is the API node's.
+    pub(crate) long_query_time: Option<Duration>,
     /// `twofold_replica`: whether it may write the databases that follow a MySQL server.
     pub(crate) is_replica: bool,
     /// Whether there were such databases when the last statement began.
@@ -339,6 +347,8 @@ impl Session {
             temporary_tables: None,
             snapshot_repeatable_read: None,
             sql: SqlSettings::default(),
+            globals: None,
+            long_query_time: None,
             is_replica: false,
             has_link_targets: false,
             binary_log: None,
@@ -354,7 +364,7 @@ impl Session {
         }
     }
 
-    /// A session of the same connection and user, with every variable at its default.
+    /// A session of the same connection and user, with every variable at its default. SET GLOBAL does not affect it.
     pub fn with_defaults(&self) -> Session {
         Session {
             durability: self.node_durability,
@@ -788,6 +798,7 @@ mod tests {
             lock_wait_timeout: Duration::from_millis(1500),
             idle_transaction: Duration::from_secs(60),
             snapshot_repeatable_read: false,
+            durability: Durability::Disk,
         };
         session.follow(settings);
         assert_eq!(session.variable("innodb_lock_wait_timeout"), Ok(Datum::Int(2)));

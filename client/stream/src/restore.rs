@@ -13,6 +13,7 @@ use twofold_proto::{
     change::row_changes,
     constraint::split_name,
     error::{Error, ErrorCode},
+    globals::Globals,
     ids::TableId,
     message::Catalog,
     replication::{COUNTERS_TABLE, read_only},
@@ -76,6 +77,8 @@ struct Objects {
     tables: Vec<TableEntry>,
     views: Vec<SqlView>,
     programs: Vec<StoredProgram>,
+    /// The values of SET GLOBAL, if there are any and everything is restored.
+    globals: Option<Globals>,
 }
 
 impl Objects {
@@ -95,6 +98,7 @@ impl Objects {
             tables: tables.map(|table| mirror::settled(source, table)).collect(),
             views: source.views.iter().filter(|view| is_chosen(&view.name)).cloned().collect(),
             programs: source.programs.iter().filter(has_program).cloned().collect(),
+            globals: (choice.is_everything() && !source.globals.is_empty()).then(|| source.globals.clone()),
         };
         for entry in &mut objects.tables {
             let mut table = TableDef::from_stored(&entry.table);
@@ -281,6 +285,9 @@ impl<H: Host> Restore<H> {
             objects.tables.iter().for_each(|entry| catalog.insert(entry.clone()));
             catalog.views.extend_from_slice(&objects.views);
             catalog.programs.extend_from_slice(&objects.programs);
+            if let Some(globals) = &objects.globals {
+                catalog.globals.clone_from(globals);
+            }
             Ok(())
         })
         .await?;

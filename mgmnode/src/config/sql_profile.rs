@@ -10,6 +10,7 @@ use super::{Reader, Section, cluster_settings, shown, write_cluster, write_nodes
 pub(crate) const SQL_PROFILE: &str = "sql_profile";
 pub(crate) const REPEATABLE_READ: &str = "repeatable_read";
 pub(crate) const LOCK_WAIT_TIMEOUT: &str = "lock_wait_timeout_ms";
+pub(crate) const DURABILITY: &str = "durability";
 const WANTED: &str = "it must be \"innodb\" or \"twofold\"";
 
 /// The profile that a value names, with or without quotes.
@@ -22,10 +23,11 @@ pub fn parse_profile(value: &str) -> Result<SqlProfile, String> {
         .ok_or_else(|| format!("`{SQL_PROFILE}` is {value}; {WANTED}"))
 }
 
-/// The config with the value of `repeatable_read` that the profile gives it.
+/// The config with the values that the catalog gives it: `repeatable_read` by the profile, and `durability`.
 pub(crate) fn in_effect(config: &ClusterConfig, sql: SqlSettings) -> ClusterConfig {
     let snapshot_repeatable_read = config.snapshot_repeatable_read || sql.reads_snapshots();
-    ClusterConfig { snapshot_repeatable_read, ..config.clone() }
+    let durability = sql.durability.unwrap_or(config.durability);
+    ClusterConfig { snapshot_repeatable_read, durability, ..config.clone() }
 }
 
 /// Like [`write`](super::write), with the profile. A setting that `sql` does not give is a comment, because as a line of a file
@@ -58,6 +60,7 @@ impl<'a> Reader<'a> {
             has_repeatable_read: self.value(cluster, REPEATABLE_READ, true).is_some(),
             has_lock_wait_timeout: self.value(cluster, LOCK_WAIT_TIMEOUT, true).is_some(),
             is_read_only: false,
+            durability: None,
         }
     }
 }

@@ -1,17 +1,19 @@
 //! Settings that people change while the cluster runs.
 
 use twofold_proto::{
+    Durability,
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::ViewNumber,
+    replication::read_only,
     sql_profile::{SqlProfile, SqlSettings},
     time::Time,
 };
 
 use super::{AdminReply, Effect, ManagementNode, requests::CHANGE_TIMEOUT, sql_profile::profile_note};
 use crate::{
-    config::{self, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
+    config::{self, DURABILITY, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
     events::Event,
     notice::Notice,
     register::Command,
@@ -24,12 +26,17 @@ pub(super) struct PendingSetting {
     /// What is so then.
     done: String,
     key: &'static str,
-    /// For `sql_profile`: the profile to set, or `None` to follow the files again.
-    pub profile: Option<Option<SqlProfile>>,
-    /// For `read_only`: the value to set.
-    pub read_only: Option<bool>,
+    pub stored: Option<StoredSetting>,
     /// Set once only the catalog's SQL settings are still to follow: when to stop waiting for them.
     deadline: Option<Time>,
+}
+
+/// The new value of a setting that the catalog holds. `None` follows the files again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum StoredSetting {
+    Profile(Option<SqlProfile>),
+    ReadOnly(bool),
+    Durability(Option<Durability>),
 }
 
 pub(super) fn describe_change(key: &str, before: &str, after: &str) -> String {
@@ -72,39 +79,10 @@ impl ManagementNode {
         }
         config::check_supported(key, self.register.version())?;
         self.sql.refused = None;
-        if key == READ_ONLY {
-            let read_only = match value.trim_matches('"').to_lowercase().as_str() {
-                "true" | "on" | "1" => true,
-                "false" | "off" | "0" => false,
-                _ if !is_set => false,
-                _ => return Err(wrong(format!("`{key}` is {value}; it must be true or false"))),
-            };
+        if let Some((stored, done)) = self.stored_setting(key, &value, is_set)? {
             self.objection_to_change(self.last_step).map_or(Ok(()), Err)?;
-            let done =
-                describe_change(key, &self.sql_settings().is_read_only.to_string(), &read_only.to_string());
             let deadline = Some(self.last_step + CHANGE_TIMEOUT);
-            self.setting = Some(PendingSetting {
-                request,
-                done,
-                key,
-                profile: None,
-                read_only: Some(read_only),
-                deadline,
-            });
-            self.evaluate = true;
-            return Ok(());
-        }
-        if key == SQL_PROFILE {
-            let (profile, done) = self.request_profile(is_set.then_some(&value))?;
-            let deadline = Some(self.last_step + CHANGE_TIMEOUT);
-            self.setting = Some(PendingSetting {
-                request,
-                done,
-                key,
-                profile: Some(profile),
-                read_only: None,
-                deadline,
-            });
+            self.setting = Some(PendingSetting { request, done, key, stored: Some(stored), deadline });
             self.evaluate = true;
             return Ok(());
         }
@@ -119,14 +97,7 @@ impl ManagementNode {
             &text(&config::in_effect(present, sql)),
             &text(&config::in_effect(&changed, next_sql)),
         );
-        let pending = PendingSetting {
-            request,
-            done: done.clone(),
-            key,
-            profile: None,
-            read_only: None,
-            deadline: None,
-        };
+        let pending = PendingSetting { request, done: done.clone(), key, stored: None, deadline: None };
         let (key, version) = (key.into(), self.next_version());
         let (command, event) = match is_set {
             true => {
@@ -143,6 +114,46 @@ impl ManagementNode {
         }
         self.setting = Some(pending);
         Ok(())
+    }
+
+    /// Checks the value of a setting that the catalog holds, and describes the change. Returns `None` for other settings.
+    fn stored_setting(
+        &self,
+        key: &str,
+        value: &str,
+        is_set: bool,
+    ) -> Result<Option<(StoredSetting, String)>, Error> {
+        let sql = self.sql_settings();
+        let (stored, before, after) = match key {
+            READ_ONLY => {
+                let read_only = match value.trim_matches('"').to_lowercase().as_str() {
+                    "true" | "on" | "1" => true,
+                    "false" | "off" | "0" => false,
+                    _ if !is_set => false,
+                    _ => return Err(wrong(format!("`{key}` is {value}; it must be true or false"))),
+                };
+                (StoredSetting::ReadOnly(read_only), sql.is_read_only.to_string(), read_only.to_string())
+            }
+            SQL_PROFILE => {
+                let requested = is_set.then(|| config::parse_profile(value)).transpose().map_err(wrong)?;
+                let [before, after] = [sql.profile, requested.unwrap_or(self.file_sql.profile)]
+                    .map(|profile| format!("\"{}\"", profile.name()));
+                (StoredSetting::Profile(requested), before, after)
+            }
+            DURABILITY if self.register.definitions().replication.standby.is_some() => {
+                return Err(read_only("`durability`"));
+            }
+            DURABILITY => {
+                let present = self.config();
+                let changed = config::change(present, [(key, value)].into_iter()).map_err(wrong)?;
+                let requested = is_set.then_some(changed.durability);
+                let [before, after] = [sql.durability, requested]
+                    .map(|choice| format!("\"{}\"", choice.unwrap_or(present.durability)));
+                (StoredSetting::Durability(requested), before, after)
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some((stored, describe_change(key, &before, &after))))
     }
 
     /// This node's file, as it can be proposed at the cluster version.

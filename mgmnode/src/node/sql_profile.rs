@@ -10,9 +10,12 @@ use twofold_proto::{
     time::Time,
 };
 
-use super::{Effect, ManagementNode};
+use super::{
+    Effect, ManagementNode,
+    settings::{StoredSetting, describe_change},
+};
 use crate::{
-    config::{self, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
+    config::{self, DURABILITY, LOCK_WAIT_TIMEOUT, READ_ONLY, REPEATABLE_READ, SQL_PROFILE},
     events::Event,
     register::{Command, Origin, first_table},
 };
@@ -43,12 +46,13 @@ impl ManagementNode {
     /// The settings that the catalog should hold.
     pub(super) fn wanted_sql_settings(&self) -> SqlSettings {
         let present = self.sql_settings();
-        let (profile, is_explicit) = match self.setting.as_ref().and_then(|setting| setting.profile) {
-            Some(requested) => (requested.unwrap_or(self.file_sql.profile), requested.is_some()),
-            None if present.is_explicit || self.sql.is_file_rejected => {
-                (present.profile, present.is_explicit)
+        let requested = self.setting.as_ref().and_then(|setting| setting.stored);
+        let (profile, is_explicit) = match requested {
+            Some(StoredSetting::Profile(profile)) => {
+                (profile.unwrap_or(self.file_sql.profile), profile.is_some())
             }
-            None => (self.file_sql.profile, false),
+            _ if present.is_explicit || self.sql.is_file_rejected => (present.profile, present.is_explicit),
+            _ => (self.file_sql.profile, false),
         };
         let overrides =
             |key, is_in_file| profile != SqlProfile::default() && (is_in_file || self.register.is_set(key));
@@ -57,23 +61,15 @@ impl ManagementNode {
             is_explicit,
             has_repeatable_read: overrides(REPEATABLE_READ, self.file_sql.has_repeatable_read),
             has_lock_wait_timeout: overrides(LOCK_WAIT_TIMEOUT, self.file_sql.has_lock_wait_timeout),
-            is_read_only: self
-                .setting
-                .as_ref()
-                .and_then(|setting| setting.read_only)
-                .unwrap_or(present.is_read_only),
+            is_read_only: match requested {
+                Some(StoredSetting::ReadOnly(is_on)) => is_on,
+                _ => present.is_read_only,
+            },
+            durability: match requested {
+                Some(StoredSetting::Durability(durability)) => durability,
+                _ => present.durability,
+            },
         }
-    }
-
-    /// Checks `twofold config set sql_profile`, or `unset` without a value. Returns the profile to set and the answer.
-    pub(super) fn request_profile(&self, value: Option<&str>) -> Result<(Option<SqlProfile>, String), Error> {
-        let requested = value.map(config::parse_profile).transpose();
-        let requested = requested.map_err(|problem| Error::new(ErrorCode::BadSetting, problem))?;
-        if let Some(error) = self.objection_to_change(self.last_step) {
-            return Err(error);
-        }
-        let (before, after) = (self.sql_settings().profile, requested.unwrap_or(self.file_sql.profile));
-        Ok((requested, describe(before, after)))
     }
 
     /// Names the settings that override the profile, for the answer to a change of it.
@@ -111,11 +107,15 @@ impl ManagementNode {
         let is_news = (present.profile, present.is_explicit) != (wanted.profile, wanted.is_explicit);
         let event =
             is_news.then(|| Event::news(format!("{}: {source}", describe(present.profile, wanted.profile))));
-        let read_only = [present, wanted].map(|settings| settings.is_read_only.to_string());
-        let switched = (present.is_read_only != wanted.is_read_only).then(|| {
-            let change = super::settings::describe_change(READ_ONLY, &read_only[0], &read_only[1]);
-            Event::news(format!("{change}: set by `twofold config set`"))
-        });
+        let values = |sql: SqlSettings| {
+            let durability = sql.durability.unwrap_or(self.config().durability);
+            [(READ_ONLY, sql.is_read_only.to_string()), (DURABILITY, format!("\"{durability}\""))]
+        };
+        let switched = values(present).into_iter().zip(values(wanted)).filter(|(old, new)| old != new).map(
+            |((key, old), (_, new))| {
+                Event::news(format!("{}: set by `twofold config set`", describe_change(key, &old, &new)))
+            },
+        );
         self.last_change += 1;
         let origin =
             Origin { node: self.id, incarnation: self.links.incarnation(), number: self.last_change };
@@ -161,9 +161,10 @@ impl ManagementNode {
     }
 }
 
-/// What `twofold config show` says beside a setting that the profile decides.
+/// What `twofold config show` says beside a setting that the catalog decides.
 pub(super) fn profile_note(sql: SqlSettings, key: &str) -> Option<String> {
     match key {
+        DURABILITY if sql.durability.is_some() => Some("set by `twofold config set` or SET GLOBAL".into()),
         REPEATABLE_READ if sql.reads_snapshots() => Some(SQL_PROFILE.into()),
         LOCK_WAIT_TIMEOUT if sql.has_innodb_timeouts() => {
             Some(format!("default; {SQL_PROFILE} makes it {} for SQL", INNODB_LOCK_WAIT.as_millis()))
@@ -174,5 +175,5 @@ pub(super) fn profile_note(sql: SqlSettings, key: &str) -> Option<String> {
 
 fn describe(before: SqlProfile, after: SqlProfile) -> String {
     let text = |profile: SqlProfile| format!("\"{}\"", profile.name());
-    super::settings::describe_change(SQL_PROFILE, &text(before), &text(after))
+    describe_change(SQL_PROFILE, &text(before), &text(after))
 }

@@ -43,6 +43,7 @@ use crate::{
     catalog_delta::TableEntry,
     constraint::Constraints,
     error::Error,
+    globals::Globals,
     ids::TableId,
     message::{Catalog, FailedBuild},
     replication::Replication,
@@ -144,6 +145,7 @@ pub struct Header {
     pub failed_builds: Vec<FailedBuild>,
     pub closed: BTreeMap<TableId, Option<TableId>>,
     pub replication: Arc<Replication>,
+    pub globals: Arc<Globals>,
 }
 
 /// One version of the catalog.
@@ -238,7 +240,7 @@ impl Definitions {
         other.tables.diff(&self.tables).map(id).copied().collect()
     }
 
-    /// The same version with only the chosen tables, and without views, stored programs and the state of replication.
+    /// The same version with only the chosen tables, and without views, stored programs, SQL's variables and the state of replication.
     pub(crate) fn with_only(&self, is_chosen: impl Fn(&CatalogTable) -> bool) -> Definitions {
         let mut part = Definitions::default();
         for table in self.tables.values().filter(|table| is_chosen(table)) {
@@ -247,6 +249,7 @@ impl Definitions {
             part.closed.extend(self.closed.get_key_value(&table.id));
         }
         (part.version, part.next_table, part.identity) = (self.version, self.next_table, self.identity);
+        part.globals = Arc::new(Globals { durability: self.globals.durability, ..Globals::default() });
         part
     }
 

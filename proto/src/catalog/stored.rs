@@ -66,6 +66,7 @@ impl Definitions {
             failed_builds: catalog.failed_builds.clone(),
             closed: catalog.closed.clone(),
             replication: Arc::new(catalog.replication.clone()),
+            globals: Arc::new(catalog.globals.clone()),
         };
         let mut ids: Vec<TableId> = catalog.tables.iter().map(|table| table.id).collect();
         ids.sort_unstable();
@@ -78,7 +79,7 @@ impl Definitions {
 
     /// The stored form. This copies every definition.
     pub fn to_catalog(&self) -> Catalog {
-        let Header { version, next_table, identity, failed_builds, closed, replication } =
+        let Header { version, next_table, identity, failed_builds, closed, replication, globals } =
             self.header.clone();
         let mut catalog = Catalog {
             version,
@@ -87,6 +88,7 @@ impl Definitions {
             failed_builds,
             closed,
             replication: Arc::unwrap_or_clone(replication),
+            globals: Arc::unwrap_or_clone(globals),
             views: self.views().iter().map(|view| (**view).clone()).collect(),
             programs: self.programs().iter().map(|program| (**program).clone()).collect(),
             ..Catalog::default()
@@ -104,8 +106,10 @@ impl Definitions {
     pub fn encoded_bytes_max(&self) -> usize {
         /// The format's header, the numbers, and the lengths of the lists.
         const FIXED_BYTES: usize = 128;
-        let header =
-            encoded_len(&self.failed_builds) + encoded_len(&self.closed) + encoded_len(&*self.replication);
+        let header = encoded_len(&self.failed_builds)
+            + encoded_len(&self.closed)
+            + encoded_len(&*self.replication)
+            + encoded_len(&*self.globals);
         FIXED_BYTES + header + self.table_bytes + self.views.bytes + self.programs.bytes
     }
 }

@@ -63,6 +63,10 @@ pub struct Catalog {
     #[cbor(n(12), default)]
     #[serde(skip)]
     pub replication: crate::replication::Replication,
+    /// The values of SET GLOBAL. Requires cluster version 25.
+    #[cbor(n(13), default, encode_with = "Encode::encode", is_nil = "crate::globals::Globals::is_empty")]
+    #[serde(skip)]
+    pub globals: crate::globals::Globals,
 }
 
 /// An index that could not be built, and was dropped.

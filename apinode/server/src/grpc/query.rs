@@ -190,6 +190,7 @@ struct Session<'r> {
 
 impl Session<'_> {
     async fn serve(mut self, mut requests: Requests, goes_on: bool) -> Result<(), Status> {
+        self.runner.start_with_globals().await;
         loop {
             let Ok(next) = timeout(self.runner.session.timeouts().idle, requests.next()).await else {
                 self.runner.reset().await;

@@ -380,7 +380,7 @@ impl Session {
             commands.iter().for_each(|command| slow_log.add(&self.client, self.db, command, mean));
         }
         // The node's log gets only command names, because arguments can be secret.
-        durations::REDIS.record(duration.as_nanos() as u64, || {
+        durations::REDIS.record(duration.as_nanos() as u64, None, || {
             let mut names: Vec<_> = commands.iter().map(|command| command.spec.name).collect();
             names.dedup();
             Slow {

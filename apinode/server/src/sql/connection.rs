@@ -350,6 +350,10 @@ impl Connection {
         self.multi_statements = login.capabilities & capability::MULTI_STATEMENTS != 0;
         self.runner.found_rows = login.capabilities & capability::FOUND_ROWS != 0;
         self.cursor_memory = Kept::new(self.runner.share.clone());
+        self.runner.start_with_globals().await;
+        if login.capabilities & capability::INTERACTIVE != 0 {
+            self.runner.session.become_interactive();
+        }
         if !login.database.is_empty() {
             self.runner.use_database(&login.database).await?;
         }

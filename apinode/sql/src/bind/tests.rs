@@ -94,7 +94,7 @@ fn what_is_not_supported_is_named() {
         ("CREATE TABLE x (a INT PRIMARY KEY) COLLATE=utf8mb4_swedish_ci", "collation utf8mb4_swedish_ci"),
         ("CREATE TABLE x (a INT PRIMARY KEY) ENCRYPTION='Y'", "ENCRYPTION"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),
-        ("SET @@persist.sql_mode = ''", "SET PERSIST"),
+        ("SET @@persist_only.sql_mode = ''", "SET PERSIST_ONLY"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];
     let wrong: Vec<_> = cases.into_iter().filter(|(query, name)| refused(query) != *name).collect();

@@ -69,7 +69,7 @@ use std::collections::BTreeSet;
 
 use sqlparser::{ast, tokenizer::Location};
 
-pub(crate) use self::{parser::Parser, query::query_of_table, scanner::Scanner};
+pub(crate) use self::{parser::Parser, query::query_of_table, scanner::Scanner, session::ALL_VARIABLES};
 use self::{partition::Partitioning, rows::PlainRows, scanner::Parse};
 use super::{
     account::AccountStatement,

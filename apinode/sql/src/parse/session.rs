@@ -8,8 +8,13 @@ use sqlparser::ast::{
 use super::{CharsetSetting, Parse, Parser, Syntax, lexer::Kind, statement::tree};
 use crate::error::SqlError;
 
-const SCOPES: [(&str, ContextModifier); 3] = [
+/// The variable that RESET PERSIST without a name resets. No statement can name it without quotes.
+pub(crate) const ALL_VARIABLES: &str = "all variables";
+
+/// Global values always persist.
+const SCOPES: [(&str, ContextModifier); 4] = [
     ("GLOBAL", ContextModifier::Global),
+    ("PERSIST", ContextModifier::Global),
     ("SESSION", ContextModifier::Session),
     ("LOCAL", ContextModifier::Local),
 ];
@@ -29,10 +34,31 @@ const NOISE: [(&str, ast::BeginTransactionKind); 3] = [
     ("TRAN", ast::BeginTransactionKind::Tran),
 ];
 
+/// SET GLOBAL of variables to words.
+fn set_global(words: impl Iterator<Item = (String, Ident)>) -> Syntax {
+    let assignment = |(name, word)| ast::SetAssignment {
+        scope: Some(ContextModifier::Global),
+        name: Ident::new(name).into(),
+        value: ast::Expr::Identifier(word),
+    };
+    tree(Statement::Set(Set::MultipleAssignments { assignments: words.map(assignment).collect() }))
+}
+
+/// The variable that holds a characteristic of transactions, and its value.
+fn variable_of(mode: TransactionMode) -> (String, Ident) {
+    let (name, value) = match mode {
+        TransactionMode::IsolationLevel(level) => ("transaction_isolation", level.to_string()),
+        TransactionMode::AccessMode(access) => {
+            ("transaction_read_only", (access == TransactionAccessMode::ReadOnly).to_string())
+        }
+    };
+    (name.to_owned(), Ident::new(value))
+}
+
 impl Parser<'_> {
     pub(super) fn set(&mut self) -> Parse<Syntax> {
         if !self.at_assigned_name() {
-            self.refuse_named("SET ", &["GLOBAL TRANSACTION", "RESOURCE GROUP"])?;
+            self.refuse_named("SET ", &["RESOURCE GROUP"])?;
             match self.take_one(&["ROLE", "DEFAULT ROLE"]) {
                 Some("ROLE") => return self.set_role(),
                 Some(_) => return self.set_default_role(),
@@ -43,6 +69,9 @@ impl Parser<'_> {
         if !self.at_assigned_name() {
             if let Some(words) = self.take_one(&["TRANSACTION", "CHARACTERISTICS AS TRANSACTION"]) {
                 let (modes, session) = (self.transaction_modes()?, scope.is_some() || words != "TRANSACTION");
+                if scope == Some(ContextModifier::Global) {
+                    return Ok(set_global(modes.into_iter().map(variable_of)));
+                }
                 return Ok(tree(Statement::Set(Set::SetTransaction { modes, snapshot: None, session })));
             }
             if self.take_any(&["TIME ZONE", "TIMEZONE"]) {
@@ -72,6 +101,12 @@ impl Parser<'_> {
         })))
     }
 
+    pub(super) fn reset_persist(&mut self) -> Parse<Syntax> {
+        let has_name = self.take("IF EXISTS") || self.kind != Kind::End;
+        let name = if has_name { self.ident()?.value } else { ALL_VARIABLES.to_owned() };
+        Ok(set_global([(name, Ident::new("DEFAULT"))].into_iter()))
+    }
+
     /// Whether the current word is a variable that gets a value, although it may look like a keyword.
     fn at_assigned_name(&self) -> bool {
         self.advanced().is_any(&["=", ":=", "."])
@@ -81,7 +116,7 @@ impl Parser<'_> {
         if self.at_assigned_name() {
             return Ok(None);
         }
-        self.refuse(&["PERSIST", "PERSIST_ONLY"], "SET PERSIST")?;
+        self.refuse(&["PERSIST_ONLY"], "SET PERSIST_ONLY")?;
         Ok(self.choose(&SCOPES))
     }
 

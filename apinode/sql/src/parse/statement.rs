@@ -6,7 +6,7 @@ use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax};
 use crate::error::{SqlError, codes};
 
 /// The first words of MySQL's statements that Twofold does not have.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 22] = [
     "BINLOG",
     "CACHE INDEX",
     "CHANGE",
@@ -17,7 +17,10 @@ const REFUSED: [&str; 19] = [
     "INSTALL",
     "LOCK INSTANCE",
     "PURGE",
-    "RESET",
+    "RESET BINARY LOGS",
+    "RESET MASTER",
+    "RESET REPLICA",
+    "RESET SLAVE",
     "RESTART",
     "SHUTDOWN",
     "START GROUP_REPLICATION",
@@ -89,6 +92,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("RENAME USER", |parser| parser.rename_users()),
     ("RENAME", |parser| parser.rename_tables()),
     ("REPAIR", |parser| parser.repair_tables()),
+    ("RESET PERSIST", |parser| parser.reset_persist()),
     ("RESIGNAL", |parser| parser.signal(true)),
     ("REVOKE", |parser| parser.revoke()),
     ("ROLLBACK", |parser| parser.rollback()),

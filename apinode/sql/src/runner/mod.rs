@@ -23,6 +23,7 @@ mod ddl;
 mod delivery;
 mod digest;
 mod durable;
+mod globals;
 mod handle;
 mod host;
 mod load;

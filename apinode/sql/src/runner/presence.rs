@@ -56,6 +56,8 @@ pub struct Executed {
     pub sent_rows: bool,
     /// Whether it is an EXECUTE in a procedure, and so a part of a CALL.
     pub is_nested: bool,
+    /// The session's `long_query_time`, unless that is the API node's.
+    pub long_query_time: Option<std::time::Duration>,
     /// `None` until it has been parsed.
     pub digest: Option<Rc<Digest>>,
 }

@@ -3,18 +3,15 @@
 //! Data nodes and management nodes enforce the rule. They never see an UPDATE that matches no row or a change of a counter, and
 //! they would refuse a rebuild only after its copy.
 
-use twofold_proto::{
-    catalog_delta::CatalogDelta, error::ErrorCode, format::ClusterVersion, message::CatalogChange,
-    replication::read_only, sql_profile::SqlSettings,
-};
+use twofold_proto::{format::ClusterVersion, replication::read_only, sql_profile::SqlSettings};
 
-use super::{Runner, ddl::define::changed, table_locks::changed_tables};
+use super::{Runner, table_locks::changed_tables};
 use crate::{
     bind::tree::{Setting, Statement},
     error::{SqlError, codes},
     expression::{Context, Level},
     privilege::Privilege,
-    session::variables::switch,
+    session::variables::{switch, wrong_value},
     value::Datum,
 };
 
@@ -59,11 +56,8 @@ impl Runner {
         for setting in settings.iter().filter(|setting| is_read_only_setting(setting)) {
             let Setting::Variable(name, value) = setting else { continue };
             let value = value.as_ref().map_or(Ok(false.into()), |value| value.evaluate(row, context))?;
-            let is_on = switch(&value).ok_or_else(|| {
-                let name = name.trim_start_matches("global.");
-                let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
-                SqlError::new(codes::WRONG_VARIABLE_VALUE, text)
-            })?;
+            let is_on =
+                switch(&value).ok_or_else(|| wrong_value(name.trim_start_matches("global."), &value))?;
             // In MySQL this leaves `read_only` set, so it must not open the cluster to everyone.
             exempts_super = !is_on && name == SUPER_READ_ONLY;
             wanted = if exempts_super { wanted } else { Some(is_on) };
@@ -81,7 +75,7 @@ impl Runner {
     }
 
     async fn store_read_only(&mut self, is_read_only: bool) -> Result<(), SqlError> {
-        let (handle, version) = (self.handle().clone(), self.handle().cluster_version());
+        let version = self.handle().cluster_version();
         if version < ClusterVersion::V15 {
             // Dumps set global variables to the values that they have here.
             let error = version.unsupported("read_only", ClusterVersion::V15);
@@ -91,24 +85,12 @@ impl Runner {
             let text = "Can't execute the given command because you have active locked tables or an active transaction";
             return Err(SqlError::new(codes::LOCK_OR_ACTIVE_TRANSACTION, text));
         }
-        loop {
-            let tables = handle.tables();
-            let present = tables.definitions().to_catalog();
-            let mut wanted = present.clone();
-            // Even an unchanged value is sent, because this node may not know the latest one.
-            if SqlSettings::of(&present).is_read_only != is_read_only {
-                SqlSettings { is_read_only, ..SqlSettings::of(&present) }.store(&mut wanted);
+        self.patch_catalog(|catalog| {
+            let settings = SqlSettings::of(catalog);
+            if settings.is_read_only != is_read_only {
+                SqlSettings { is_read_only, ..settings }.store(catalog);
             }
-            match changed(&handle, CatalogChange::Patch(CatalogDelta::between(&present, &wanted).to_bytes()))
-                .await
-            {
-                Err(error) if error.code == ErrorCode::TableChanged => {
-                    self.patiently(handle.wait_for(tables.version.next())).await?;
-                }
-                result => break result?,
-            }
-        }
-        self.session.follow_profile(handle.tables().sql_settings());
-        Ok(())
+        })
+        .await
     }
 }

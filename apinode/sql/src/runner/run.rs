@@ -20,12 +20,12 @@ use super::{
         temporary::TemporaryTables,
     },
     durable::{UsedTables, await_safe, withdraw},
+    globals::is_global_setting,
     handle::Handle,
     named::NamedStatements,
     output::Output,
     presence::Unlisted,
     programs::Invocations,
-    read_only::is_read_only_setting,
     table_locks::TableLocks,
     transaction::{TransactionState, metadata_locks::Metadata},
     user_locks::UserLocks,
@@ -219,7 +219,11 @@ impl Runner {
         self.release_user_locks().await;
         self.named = NamedStatements::default();
         self.temporary = TemporaryTables::default();
+        let has_globals = self.session.has_globals();
         self.session = self.session.with_defaults();
+        if has_globals {
+            self.start_with_globals().await;
+        }
     }
 
     /// The catalog's version.
@@ -498,10 +502,10 @@ impl Runner {
             self.session.autocommit,
             (settings.len() > 1 && !settings.iter().all(is_local)).then(|| self.session.clone()),
         );
-        let mut of_session = settings.iter().filter(|setting| !is_read_only_setting(setting));
+        let mut of_session = settings.iter().filter(|setting| !is_global_setting(setting));
         let mut result = of_session.try_for_each(|setting| self.set(setting, row, context));
-        if result.is_ok() && settings.iter().any(is_read_only_setting) {
-            result = Box::pin(self.set_read_only(settings, row, context)).await;
+        if result.is_ok() && settings.iter().any(is_global_setting) {
+            result = Box::pin(self.set_globals(settings, row, context)).await;
         }
         if let Err(error) = result {
             if let Some(before) = before {

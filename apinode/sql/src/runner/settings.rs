@@ -27,6 +27,7 @@ impl Runner {
         (self.session.binary_log, self.session.has_link_targets) =
             (tables.binary_log(), tables.has_link_targets());
         self.session.follow_profile(sql);
+        self.session.follow_globals(&tables.definitions().globals);
         if let Some((_, mut settings, replication)) = self.thread.settings.get() {
             settings.snapshot_repeatable_read |= sql.reads_snapshots();
             self.session.follow(settings);
@@ -41,6 +42,7 @@ impl Runner {
                 lock_wait_timeout: Duration::from_millis(inspected.config.lock_wait_timeout_ms.into()),
                 idle_transaction: Duration::from_millis(inspected.config.idle_transaction_ms.into()),
                 snapshot_repeatable_read: inspected.config.snapshot_repeatable_read,
+                durability: inspected.config.durability,
             };
             let replication = ReplicationRole::of(&self.handle().tables().definitions().replication);
             self.thread.settings.set(Some((now, settings, replication)));

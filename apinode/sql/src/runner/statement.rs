@@ -108,6 +108,7 @@ impl Runner {
                 end: None,
                 sent_rows: false,
                 is_nested: self.programs.depth() > 0,
+                long_query_time: self.session.long_query_time,
                 digest: None,
             },
         };

@@ -128,7 +128,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     // It concerns InnoDB's row formats and page sizes.
     ("innodb_strict_mode", Flag(true), Switch),
     ("innodb_table_locks", Flag(true), Same),
-    // As in MySQL, only the global value matters: it is an interactive client's first `wait_timeout`.
+    // Only the global value matters: it is an interactive client's first `wait_timeout`.
     ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("join_buffer_size", Number(262144), Inert),
     ("key_buffer_size", Number(0), No),

@@ -45,10 +45,7 @@ impl Session {
     pub fn variable(&self, name: &str) -> Result<Datum, SqlError> {
         let name = name.to_lowercase();
         let name = match name.split_once('.') {
-            // SET GLOBAL changes only `read_only`, so global values are the defaults.
-            Some(("global", name)) if !name.contains('.') => {
-                return Session { connection: 0, ..self.with_defaults() }.variable(name);
-            }
+            Some(("global", name)) if !name.contains('.') => return self.global_scope().variable(name),
             Some(("session" | "local", name)) => name,
             _ => &name,
         };
@@ -90,6 +87,7 @@ impl Session {
             "sql_mode" => Datum::Text(self.sql_mode.to_string()),
             "timestamp" if let Some(time) = self.fixed_time => Datum::Double(time as f64 / 1e6),
             "lc_time_names" if let Some(locale) = self.locale => locale.name().into(),
+            "long_query_time" if let Some(time) = self.long_query_time => Datum::Double(time.as_secs_f64()),
             _ if let Some((_, value)) = self.node_variables.iter().find(|(known, _)| *known == name) => {
                 value.clone()
             }
@@ -159,17 +157,15 @@ impl Session {
         self.variables().into_iter().map(shown).collect()
     }
 
-    /// Sets a variable of the session; `None`: to its default. What has no effect is warned of.
+    /// Sets a variable of the session; `None`: to its global value. What has no effect is warned of.
     ///
     /// # Errors
     /// 1193 for one that there is not, 1238 for one that cannot be set, 1231 for a value that makes no sense, 1235 for one that
     /// is not supported.
     pub fn set(&mut self, name: &str, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
         let name = name.to_lowercase();
-        let wrong = |value: &Datum| {
-            let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
-            SqlError::new(codes::WRONG_VARIABLE_VALUE, text)
-        };
+        let global = value.is_none().then(|| self.global_value(&name)).flatten();
+        let (value, wrong) = (value.or(global.as_ref()), |value: &Datum| wrong_value(&name, value));
         let flag = |value: Option<&Datum>, default: bool| match value {
             None => Ok(default),
             Some(value) => switch(value).ok_or_else(|| wrong(value)),
@@ -183,11 +179,7 @@ impl Session {
             Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
         };
         match name.as_str() {
-            // A dump from a server with GTIDs sets these two.
-            "global.gtid_purged" => {
-                let text = "gtid_purged keeps its value, because Twofold records only its own transactions";
-                warn(context, codes::NOT_SUPPORTED, text.into());
-            }
+            // A dump from a server with GTIDs sets it.
             "sql_log_bin" if self.binary_log.is_some() => {
                 if !flag(value, true)? {
                     let text =
@@ -201,18 +193,6 @@ impl Session {
                     return Err(self.cluster_version.unsupported(REPLICA, ClusterVersion::V18).into());
                 }
                 self.is_replica = flag(value, false)?;
-            }
-            // Dumps set global variables to the values that they have here.
-            _ if name.starts_with("global.") => {
-                let current = self.variable(&name)?;
-                if !self.identity.grants.has(Privilege::Super)
-                    || value.is_some_and(|value| !is_same(&current, value))
-                {
-                    return Err(SqlError::not_supported(match &*name {
-                        "global.durability" => "SET GLOBAL durability: use `twofold config set durability`",
-                        _ => "SET GLOBAL",
-                    }));
-                }
             }
             "autocommit" => self.autocommit = flag(value, true)?,
             "time_zone" if value == Some(&Datum::Null) => return Err(wrong(&Datum::Null)),
@@ -232,10 +212,7 @@ impl Session {
             "sql_mode" => self.set_sql_mode(value, context)?,
             "timestamp" => match value.map(|value| (value, value.to_f64())) {
                 Some((value, _)) if value.is_string() || value.is_null() => {
-                    return Err(SqlError::new(
-                        codes::WRONG_VARIABLE_TYPE,
-                        "Incorrect argument type to variable 'timestamp'",
-                    ));
+                    return Err(wrong_type(&name));
                 }
                 None | Some((_, ..=0.0)) => self.fixed_time = None,
                 Some((_, seconds @ 1.0..=2_147_483_647.0)) => {
@@ -246,8 +223,8 @@ impl Session {
             "lc_time_names" => {
                 self.locale = value.map(Locale::find).transpose()?.filter(|locale| !locale.is_default())
             }
-            // Tools set `long_query_time` for their session, which only warns.
-            _ if name != "long_query_time" && self.node_variables.iter().any(|(known, _)| *known == name) => {
+            "long_query_time" => self.long_query_time = value.map(long_query_time).transpose()?,
+            _ if self.node_variables.iter().any(|(known, _)| *known == name) => {
                 let text =
                     format!("Variable '{name}' is a GLOBAL variable, which is set when the API node starts");
                 return Err(SqlError::new(codes::GLOBAL_VARIABLE, text));
@@ -384,15 +361,30 @@ impl Session {
     }
 }
 
+pub(crate) fn wrong_value(name: &str, value: &Datum) -> SqlError {
+    let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
+    SqlError::new(codes::WRONG_VARIABLE_VALUE, text)
+}
+
+fn wrong_type(name: &str) -> SqlError {
+    SqlError::new(codes::WRONG_VARIABLE_TYPE, format!("Incorrect argument type to variable '{name}'"))
+}
+
+fn long_query_time(value: &Datum) -> Result<Duration, SqlError> {
+    let seconds = value.text().parse::<f64>().ok().filter(|seconds| seconds.is_finite());
+    let seconds = seconds.ok_or_else(|| wrong_type("long_query_time"))?;
+    Ok(Duration::from_micros((seconds.clamp(0.0, YEAR as f64) * 1e6).round() as u64))
+}
+
 fn needs_version_6(name: &str, value: &Datum) -> SqlError {
     SqlError::new(codes::NOT_SUPPORTED, format!("{name} = '{}' requires cluster version 6", value.text()))
 }
 
-fn warn(context: &Context<'_>, code: Code, text: String) {
+pub(super) fn warn(context: &Context<'_>, code: Code, text: String) {
     context.warnings.borrow_mut().push(Level::Warning, SqlError::new(code, text));
 }
 
-fn is_same(current: &Datum, value: &Datum) -> bool {
+pub(super) fn is_same(current: &Datum, value: &Datum) -> bool {
     switch(current).is_some() && switch(current) == switch(value)
         || current.text().eq_ignore_ascii_case(&value.text())
 }
@@ -405,12 +397,7 @@ fn clamped(
     most: u64,
     context: &Context<'_>,
 ) -> Result<Datum, SqlError> {
-    let Ok(wanted) = value.text().parse::<i128>() else {
-        return Err(SqlError::new(
-            codes::WRONG_VARIABLE_TYPE,
-            format!("Incorrect argument type to variable '{name}'"),
-        ));
-    };
+    let wanted = value.text().parse::<i128>().map_err(|_| wrong_type(name))?;
     let nearest = wanted.clamp(least.into(), most.into());
     if nearest != wanted {
         warn(context, codes::WRONG_VALUE, format!("Truncated incorrect {name} value: '{wanted}'"));

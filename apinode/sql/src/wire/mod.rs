@@ -18,6 +18,8 @@ pub mod capability {
     pub const LOCAL_FILES: u32 = 1 << 7;
     /// The handshake and all after it have the layout of MySQL 4.1.
     pub const PROTOCOL_41: u32 = 1 << 9;
+    /// The client is a shell, whose idle time is limited by `interactive_timeout`.
+    pub const INTERACTIVE: u32 = 1 << 10;
     /// The client goes on with TLS.
     pub const SSL: u32 = 1 << 11;
     /// Passwords are scrambled as since MySQL 4.1.
@@ -42,6 +44,7 @@ pub mod capability {
     pub const OFFERED: u32 = FOUND_ROWS
         | CONNECT_WITH_DB
         | LOCAL_FILES
+        | INTERACTIVE
         | PROTOCOL_41
         | SECURE_CONNECTION
         | MULTI_STATEMENTS

@@ -31,6 +31,11 @@ impl TableDurability {
         TableDurability { known: BTreeMap::new(), cluster }
     }
 
+    /// The durability of tables that have none of their own.
+    fn of_cluster(&self, catalog: &Definitions) -> Durability {
+        catalog.globals.durability.unwrap_or(self.cluster)
+    }
+
     pub fn clear(&mut self) {
         self.known.clear();
     }
@@ -43,11 +48,12 @@ impl TableDurability {
 
     #[cold]
     fn resolve(&mut self, catalog: &Definitions, id: TableId) -> [Durability; 2] {
+        let cluster = self.of_cluster(catalog);
         let Some(table) = catalog.owner_of(id) else {
             // Another thread may have learned of a new table first.
-            return [if id.0 >= catalog.next_table { Durability::Disk } else { self.cluster }; 2];
+            return [if id.0 >= catalog.next_table { Durability::Disk } else { cluster }; 2];
         };
-        let own = |table: &CatalogTable| table.durability.unwrap_or(self.cluster);
+        let own = |table: &CatalogTable| table.durability.unwrap_or(cluster);
         // A write reads the parents of its rows, and can cascade to their children.
         let (mut seen, mut open, mut writes) = (BTreeSet::from([table.id]), vec![table], own(table));
         while let Some(next) = open.pop().filter(|_| writes == Durability::Memory) {
@@ -70,6 +76,12 @@ impl TableDurability {
 }
 
 impl Client {
+    /// The durability of tables that have none of their own.
+    #[inline]
+    pub fn default_durability(&self) -> Durability {
+        self.tables.of_cluster(&self.catalog)
+    }
+
     /// The durability of encoded operations under this policy.
     #[inline]
     pub(super) fn durability_of(&mut self, policy: Policy, operations: &[u8]) -> Durability {

@@ -166,6 +166,7 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     entries.into_iter().for_each(|entry| local.insert(entry));
     if !is_loading {
         (local.views, local.programs) = (source.views.clone(), source.programs.clone());
+        local.globals.clone_from(&source.globals);
     }
     Ok(())
 }

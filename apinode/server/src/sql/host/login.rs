@@ -34,7 +34,7 @@ pub(in crate::sql) struct Connected {
     pub presence: Arc<Presence>,
     pub digests: Arc<Mutex<DigestTable>>,
     pub counters: Rc<SessionCounters>,
-    /// `long_query_time`.
+    /// The API node's `long_query_time`.
     pub long_query_ns: u64,
     /// See [`Totals::local_lookup`].
     pub local_lookup: Cell<Option<(TableId, IndexId)>>,
@@ -80,6 +80,7 @@ impl runner::Presence for Connected {
 
     fn record(&self, executed: &Executed) {
         let ns = Clock.now().since(executed.began).as_nanos() as u64;
+        let own_limit = executed.long_query_time.map(|time| time.as_nanos() as u64);
         if !executed.is_nested {
             let mut execution = Totals::one(executed.began, ns);
             execution.local_lookup = self.local_lookup.take();
@@ -89,7 +90,7 @@ impl runner::Presence for Connected {
                 _ => execution.errors = 1,
             }
             self.counters.add(Counter::RowsSent, execution.rows_sent as i64);
-            if ns > self.long_query_ns {
+            if ns > own_limit.unwrap_or(self.long_query_ns) {
                 self.counters.add(Counter::SlowQueries, 1);
             }
             if matches!(&executed.end, Some(Err(error)) if error.code == codes::QUERY_TIMEOUT) {
@@ -104,7 +105,7 @@ impl runner::Presence for Connected {
                 .map_or(Some("the outcome is unknown"), |end| end.as_ref().err().map(|error| &*error.text));
             self.presence.audit(audited, key.database.as_deref(), error);
         }
-        durations::SQL.record(ns, || {
+        durations::SQL.record(ns, own_limit, || {
             let error = match &executed.end {
                 Some(end) => end.as_ref().err().map(ToString::to_string),
                 None => Some("cancelled: the client disconnected or the statement was killed".into()),

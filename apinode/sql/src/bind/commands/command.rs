@@ -163,12 +163,15 @@ impl Binder<'_> {
                 [value] => Ok(vec![self.setting(scope.as_ref(), variable, value, names)?]),
                 _ => Err(SqlError::not_supported("this form of SET")),
             },
-            ast::Set::MultipleAssignments { assignments } => assignments
-                .iter()
-                .map(|assignment| {
-                    self.setting(assignment.scope.as_ref(), &assignment.name, &assignment.value, names)
-                })
-                .collect(),
+            ast::Set::MultipleAssignments { assignments } => {
+                // GLOBAL and SESSION also apply to the assignments that follow.
+                let mut scope = None;
+                let settings = assignments.iter().map(|assignment| {
+                    scope = assignment.scope.or(scope);
+                    self.setting(scope.as_ref(), &assignment.name, &assignment.value, names)
+                });
+                settings.collect()
+            }
             ast::Set::SetTimeZone { local: false, value } => {
                 Ok(vec![Setting::Variable("time_zone".into(), Some(self.setting_value(value, names)?))])
             }
@@ -192,8 +195,8 @@ impl Binder<'_> {
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let name = match parts[..] {
             ["@@session" | "@@local", name] => name,
-            ["@@global", name] => &format!("global.{name}"),
-            ["@@persist" | "@@persist_only", _] => return Err(SqlError::not_supported("SET PERSIST")),
+            ["@@global" | "@@persist", name] => &format!("global.{name}"),
+            ["@@persist_only", _] => return Err(SqlError::not_supported("SET PERSIST_ONLY")),
             [name] if name.starts_with("@@") => &name[2..],
             [name] if name.starts_with('@') => {
                 return Ok(Setting::User(name[1..].to_owned(), variable_value(self.expr(value, names)?)));

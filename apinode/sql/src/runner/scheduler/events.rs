@@ -194,6 +194,7 @@ impl Runner {
     /// Runs an event's body in this new session.
     async fn call_event(&mut self, program: &StoredProgram, schedule: &Schedule) -> Result<(), Stop> {
         self.session.runs_event = true;
+        self.start_with_globals().await;
         self.session.identity.said = Account::new("event_scheduler", LOCALHOST);
         self.discarding("SET time_zone = ?, durability = DEFAULT", &[schedule.time_zone.as_str().into()])
             .await?;

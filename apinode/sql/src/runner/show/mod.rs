@@ -212,7 +212,7 @@ impl Runner {
                 }
                 match show {
                     Show::Variables(_) => named_values(self.session.shown_variables(), pattern),
-                    _ => named_values(self.session.with_defaults().shown_variables(), pattern),
+                    _ => named_values(self.session.global_scope().shown_variables(), pattern),
                 }
             }
             Show::Status(pattern) => self.status_rows(extras.shows_global, pattern),
@@ -278,7 +278,7 @@ impl Runner {
             }
             Performance::Status => return Ok(self.status_rows(false, &None)),
             Performance::SessionVariables => self.session.shown_variables(),
-            Performance::GlobalVariables => self.session.with_defaults().shown_variables(),
+            Performance::GlobalVariables => self.session.global_scope().shown_variables(),
         };
         Ok(named_values(values, &None))
     }
