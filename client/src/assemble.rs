@@ -7,15 +7,16 @@ use twofold_cluster_client::{
     client::LARGE_REQUEST_BYTES_MAX,
     request::{Failure, Operations},
 };
+use twofold_expr::domain;
 use twofold_proto::{
-    catalog::Purpose,
+    catalog::{DeclaredType, Purpose},
     error::{Error, ErrorCode, counted},
     filter::{Comparison, FilterBuilder},
     key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::NameCheck,
     operation::{
-        Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode,
+        Assignment, Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode,
         WHOLE_ROW_BODY,
     },
     placement::KeyHash,
@@ -170,8 +171,34 @@ pub(crate) fn default_value(schema: &Schema, index: u16) -> Result<ValueRef<'_>,
     Ok(column.default_value())
 }
 
+/// The value as the column stores it. As in SQL, a time is rounded, CHAR is trimmed and BINARY is padded.
+#[inline]
+fn stored<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueRef<'v>, Error> {
+    if domain::is_plain(schema.column(index), &value) { Ok(value) } else { converted(schema, index, value) }
+}
+
+#[cold]
+fn converted<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueRef<'v>, Error> {
+    let value = fitted(schema, index, value)?;
+    match domain::converted(schema, schema.column(index), &value)? {
+        // The caller would not find the row by the key that it has given.
+        Some(_) if schema.primary_key.contains(&index) => {
+            Err(domain::refusal(schema, schema.column(index), &value))
+        }
+        other => Ok(other.unwrap_or(value)),
+    }
+}
+
+fn fitted<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueRef<'v>, Error> {
+    match schema.column(index).fit(value.borrowed()) {
+        Ok(ValueRef::Text(_) | ValueRef::Binary(_)) => Ok(value),
+        Ok(number) => Ok(number.into_owned()),
+        Err(code) => Err(Refusal::of_column(index)(code).error_of_value(schema, &value)),
+    }
+}
+
 /// Key and body of a row.
-fn row<'v>(
+pub(crate) fn row<'v>(
     schema: &Schema,
     named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
 ) -> Result<(Vec<u8>, Vec<u8>), Error> {
@@ -180,10 +207,11 @@ fn row<'v>(
     for given in named {
         let (name, value) = given?;
         if others.is_empty() && schema.columns.get(values.len()).is_some_and(|next| next.name == name) {
-            values.push(value);
+            values.push(stored(schema, values.len() as u16, value)?);
             continue;
         }
         let index = column(schema, name)?;
+        let value = stored(schema, index, value)?;
         others.resize(schema.columns.len() - values.len(), None);
         if usize::from(index).checked_sub(values.len()).is_none_or(|at| others[at].replace(value).is_some()) {
             return twice(schema, index);
@@ -330,6 +358,43 @@ impl Assembly {
         Ok(Assembly::unhashed(kind, schema, key)?.with_row(body))
     }
 
+    /// An insert or write that SQL completes, because it fires triggers. It has no key, and its row lists the given columns as
+    /// assignments. No data node accepts it.
+    ///
+    /// # Errors
+    /// If a column does not exist or is named twice, or its value does not fit; or the first of those given.
+    #[doc(hidden)]
+    pub fn of_given_columns<'v>(
+        kind: OperationKind,
+        schema: &Arc<Schema>,
+        named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
+    ) -> Result<Assembly, Error> {
+        let (mut given, mut row) = (vec![false; schema.columns.len()], Vec::new());
+        for next in named {
+            let (index, value) = next.and_then(|(name, value)| Ok((column(schema, name)?, value)))?;
+            let value = match value {
+                ValueRef::Null if schema.column(index).auto_increment => continue,
+                // A trigger can replace it.
+                ValueRef::Null => value,
+                value => stored(schema, index, fitted(schema, index, value)?)?,
+            };
+            if std::mem::replace(&mut given[usize::from(index)], true) {
+                return twice(schema, index);
+            }
+            Assignment { column: index, change: Change::Set(value) }.encode(&mut row);
+        }
+        let mut assembly =
+            Assembly::of_operation(hashing::unhashed(kind, schema, Vec::new()), schema, true).with_row(row);
+        let is_returned = |&at: &u16| {
+            !given[usize::from(at)] && (schema.primary_key.contains(&at) || schema.column(at).auto_increment)
+        };
+        assembly.shape.after = (0..given.len() as u16).filter(is_returned).collect();
+        if !assembly.shape.after.is_empty() {
+            assembly.operation.after = Columns::List(assembly.shape.after.clone());
+        }
+        Ok(assembly)
+    }
+
     pub(crate) fn with_row(mut self, body: Vec<u8>) -> Assembly {
         self.bytes += body.len();
         self.operation.row = Some(body);
@@ -402,10 +467,18 @@ impl Assembly {
         if let Change::Set(value) | Change::Append(value) | Change::Prepend(value) = &change {
             self.bytes += value.as_bytes().map_or(0, <[u8]>::len);
         }
-        if let Change::Set(value) = &change {
-            let fits = schema.column(index).fit(value.borrowed());
-            fits.map_err(|code| Refusal::of_column(index)(code).error_of_value(schema, value))?;
-        }
+        let change = match (change, &schema.column(index).declared_type) {
+            (Change::Set(value), _) => Change::Set(stored(schema, index, fitted(schema, index, value)?)?),
+            // A data node could not check a result that is stored in parts.
+            (
+                Change::Append(_) | Change::Prepend(_),
+                of @ (DeclaredType::Json | DeclaredType::Geometry(_)),
+            ) => {
+                let text = format!("column `{name}` of table `{}` is {of}, and can only be set", schema.name);
+                return error(ErrorCode::BadValue, text);
+            }
+            (change, _) => change,
+        };
         self.fits()?;
         self.assigned.push(index);
         self.operation.assign(index, change);

@@ -16,7 +16,7 @@ use tokio::{
 };
 use twofold_cluster_client::{
     client::{Bounds, Client, DEFAULT_DEADLINE, Evaluator},
-    request::{Answer, Durability, Isolation, Options, Request, Results},
+    request::{Answer, Durability, Isolation, Locking, Options, Request, Results, Scope},
 };
 use twofold_proto::{
     access::{Grant, Right},
@@ -323,7 +323,7 @@ pub struct Cluster {
     shared: Arc<Shared>,
     deadline: Option<Duration>,
     durability: Option<Durability>,
-    /// With such a choice, the threads' handles that make it, for the requests that have no options.
+    /// The threads' handles with that choice, or with the option to skip triggers.
     choosing: Option<Arc<[Handle]>>,
     in_flight: usize,
     /// In a [`Snapshot`], the handle that all requests use.
@@ -372,11 +372,24 @@ impl Cluster {
     /// The same cluster and threads, with a choice of when commits are answered. Without one, the tables and the cluster
     /// decide, and their default is [`Durability::Disk`].
     pub fn with_durability(&self, durability: Durability) -> Cluster {
-        let choose = |handle: &Handle| handle.with_durability(Some(durability));
         Cluster {
             durability: Some(durability),
-            choosing: Some(self.shared.threads.iter().map(|thread| choose(&thread.handle)).collect()),
-            snapshot: self.snapshot.as_ref().map(choose),
+            ..self.with_handles(|handle| handle.with_durability(Some(durability)))
+        }
+    }
+
+    /// The same cluster and threads, whose writes are accepted by tables with triggers, and fire none. Otherwise they fail with
+    /// [`ErrorCode::HasTrigger`]. A client with a restricted certificate cannot write this way.
+    pub fn skipping_triggers(&self) -> Cluster {
+        let scope = Scope::Locking(Locking { skips_triggers: true, ..Locking::default() });
+        Cluster { snapshot: self.snapshot.clone(), ..self.with_handles(|handle| handle.within(scope)) }
+    }
+
+    fn with_handles(&self, change: impl Fn(&Handle) -> Handle) -> Cluster {
+        let handles = (0..self.shared.threads.len()).map(|place| change(self.handle_at(place)));
+        Cluster {
+            choosing: Some(handles.collect()),
+            snapshot: self.snapshot.as_ref().map(&change),
             ..self.clone()
         }
     }
@@ -690,10 +703,11 @@ impl Cluster {
         if let Some(handle) = &self.snapshot {
             return handle;
         }
-        let threads = &self.shared.threads;
-        let next = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let place = next % threads.len();
-        self.choosing.as_ref().map_or(&threads[place].handle, |handles| &handles[place])
+        self.handle_at(self.shared.next.fetch_add(1, Ordering::Relaxed) % self.shared.threads.len())
+    }
+
+    fn handle_at(&self, place: usize) -> &Handle {
+        self.choosing.as_ref().map_or(&self.shared.threads[place].handle, |handles| &handles[place])
     }
 
     pub(crate) fn options(&self) -> Options {

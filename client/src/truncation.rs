@@ -14,7 +14,6 @@ use twofold_proto::{
     ids::TableId,
     operation::OperationRef,
     schema::Schema,
-    wire::Reader,
 };
 
 use crate::{
@@ -31,12 +30,6 @@ pub(crate) fn is_stale(failure: &Failure) -> bool {
     matches!(failure.error.code, ErrorCode::NoSuchTable | ErrorCode::StaleSchema)
 }
 
-/// Parses operations that this process has encoded.
-pub(crate) fn parse(operations: &Operations) -> impl Iterator<Item = OperationRef<'_>> {
-    let mut reader = Reader::new(&operations.bytes, "operations");
-    (0..operations.count).map_while(move |_| OperationRef::parse_large(&mut reader).ok())
-}
-
 /// Addresses operations to the successors of truncated tables. Returns whether that changed any.
 pub(crate) fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &Tables) -> bool {
     // Operations on one table usually follow each other.
@@ -45,7 +38,7 @@ pub(crate) fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &T
         return false;
     }
     let mut bytes = Vec::with_capacity(operations.bytes.len());
-    for (operation, shape) in parse(operations).zip(shapes) {
+    for (operation, shape) in operations.iter().zip(shapes) {
         let table = tables.successor(&shape.schema).map_or(operation.table, |present| present.id);
         OperationRef { table, ..operation }.encode(&mut bytes);
     }
@@ -76,12 +69,12 @@ impl Handle {
         (mut results, mut held): (Results, Option<Held>),
         schema_of: impl Fn(usize, TableId) -> Option<&'s Arc<Schema>>,
     ) -> (Results, Option<Held>) {
-        let mut sent_to: Vec<TableId> = parse(operations).map(|operation| operation.table).collect();
+        let mut sent_to: Vec<TableId> = operations.iter().map(|operation| operation.table).collect();
         for attempt in 0..=ATTEMPTS {
             // The cluster client retries an independent operation until its catalog explains the failure.
             let tables = self.tables().newest();
             let (mut again, mut positions) = (Operations::default(), Vec::new());
-            for (position, operation) in parse(operations).enumerate() {
+            for (position, operation) in operations.iter().enumerate() {
                 if results.get(position).is_err_and(is_stale)
                     && let Some(old) = schema_of(position, operation.table)
                     && let Some(present) = tables.successor(old)

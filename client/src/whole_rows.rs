@@ -10,10 +10,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use crate::{
-    assemble::{Assembled, Shape},
-    truncation::parse,
-};
+use crate::assemble::{Assembled, Shape};
 
 fn is_whole(shape: &Shape) -> bool {
     shape.kind == OperationKind::Read && shape.before.is_empty()
@@ -34,7 +31,7 @@ impl Keys {
         if assembled.shapes.iter().any(is_whole) {
             keys.ends.reserve(assembled.shapes.len());
             keys.bytes.reserve(assembled.shapes.len() * size_of::<u64>());
-            for (operation, shape) in parse(&assembled.operations).zip(&assembled.shapes) {
+            for (operation, shape) in assembled.operations.iter().zip(&assembled.shapes) {
                 if is_whole(shape) {
                     keys.bytes.extend_from_slice(operation.key);
                 }

@@ -899,6 +899,45 @@ impl fmt::Display for SqlError {
 
 impl std::error::Error for SqlError {}
 
+impl SqlError {
+    /// The code of the cluster's errors that is nearest to MySQL's.
+    pub fn nearest_code(&self) -> ErrorCode {
+        match self.code {
+            codes::NO_SUCH_TABLE
+            | codes::NO_TABLE_TO_DROP
+            | codes::UNKNOWN_TABLE
+            | codes::UNKNOWN_DATABASE
+            | codes::NO_DATABASE_TO_DROP => ErrorCode::NoSuchTable,
+            codes::TABLE_EXISTS | codes::DATABASE_EXISTS => ErrorCode::TableExists,
+            codes::DUPLICATE_KEY => ErrorCode::DuplicateKey,
+            codes::DUPLICATE_KEY_NAME => ErrorCode::IndexExists,
+            codes::DUPLICATE_COLUMN => ErrorCode::ColumnExists,
+            codes::CANNOT_DROP_KEY => ErrorCode::NoSuchIndex,
+            codes::UNKNOWN_COLUMN => ErrorCode::BadColumn,
+            codes::NOT_SUPPORTED => ErrorCode::NotSupported,
+            codes::OUT_OF_SORT_MEMORY => ErrorCode::TooLarge,
+            codes::ACCESS_DENIED => ErrorCode::NotKnown,
+            codes::DATABASE_DENIED
+            | codes::TABLE_DENIED
+            | codes::COLUMN_DENIED
+            | codes::ROUTINE_DENIED
+            | codes::VIEW_NO_EXPLAIN
+            | codes::PRIVILEGE_NEEDED
+            | codes::NOT_OWNER
+            | codes::READ_ONLY_TABLE => ErrorCode::AccessDenied,
+            codes::DEADLOCK => ErrorCode::Deadlock,
+            codes::LOCK_WAIT_TIMEOUT => ErrorCode::LockWaitTimeout,
+            codes::TABLE_CHANGED => ErrorCode::StaleSchema,
+            codes::TABLE_FULL => ErrorCode::TableFull,
+            codes::TEMPORARY | codes::USER_LIMIT_REACHED => ErrorCode::Overloaded,
+            codes::INTERNAL => ErrorCode::Internal,
+            // Of data, and of what must hold for it.
+            code if code.state.starts_with("22") || code.state.starts_with("23") => ErrorCode::BadValue,
+            _ => ErrorCode::Malformed,
+        }
+    }
+}
+
 /// What the cluster says. Where MySQL has a number by which drivers know what to do, it is that one: 1213 for what is to be tried
 /// again as a transaction, 1205 as a statement, 1297 for what passes.
 impl From<Failure> for SqlError {
@@ -925,7 +964,7 @@ impl From<Failure> for SqlError {
             BadValue => codes::WRONG_VALUE_FOR_COLUMN,
             TableExists => codes::TABLE_EXISTS,
             DuplicateKey => codes::DUPLICATE_KEY,
-            NotSupported | Replication => codes::NOT_SUPPORTED,
+            NotSupported | Replication | HasTrigger => codes::NOT_SUPPORTED,
             ReadOnly => codes::READ_ONLY_SERVER,
             Deadlock | PrimaryChanged | NoSuchTransaction | TransactionFailed => codes::DEADLOCK,
             LockWaitTimeout | Timeout => codes::LOCK_WAIT_TIMEOUT,

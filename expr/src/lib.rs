@@ -17,6 +17,7 @@ pub mod decimal;
 pub mod declared;
 #[doc(hidden)]
 pub mod defaults;
+pub mod domain;
 pub mod error;
 pub mod expression;
 pub mod group;

@@ -158,7 +158,7 @@ codes! {
     NoParentRow = 1021, Permanent, "insert the parent row first";
     /// Child rows refer to a row that was to be deleted, or whose key was to change.
     RowIsReferenced = 1022, Permanent, "delete or change the child rows first";
-    /// A row does not satisfy a CHECK constraint.
+    /// A row does not satisfy a CHECK constraint, belongs to no partition, or is rejected by a trigger.
     CheckViolated = 1023, Permanent, "correct the values";
     /// Referential actions are nested too deeply.
     CascadeTooDeep = 1024, Permanent, "delete or change the deepest rows first";
@@ -180,6 +180,9 @@ codes! {
     DiskFull = 4003, Temporary, "delete rows, or free disk space on that node";
     /// A row of a disk table cannot be read, and no running replica has an intact copy.
     RowDamaged = 9002, Permanent, "start the node's buddies; otherwise delete the row, or restore the table from a backup";
+
+    /// A native client cannot fire the trigger that the table has for this kind of write.
+    HasTrigger = 1029, Permanent, "write through an API node, or let the client skip triggers";
 }
 
 impl ErrorCode {

@@ -170,6 +170,12 @@ pub struct FilterBuilder {
     bytes: Vec<u8>,
 }
 
+impl From<Filter<'_>> for FilterBuilder {
+    fn from(filter: Filter<'_>) -> FilterBuilder {
+        FilterBuilder { bytes: filter.0.to_vec() }
+    }
+}
+
 impl FilterBuilder {
     /// An empty list.
     pub fn new() -> FilterBuilder {

@@ -519,6 +519,35 @@ pub struct Operation {
     assignments: Option<Vec<u8>>,
 }
 
+impl TryFrom<&OperationRef<'_>> for Operation {
+    type Error = Malformed;
+
+    fn try_from(operation: &OperationRef<'_>) -> Result<Operation, Malformed> {
+        let (&OperationRef { kind, lock, table, schema_version, hash, key, .. }, body) =
+            (operation, operation.parse_body()?);
+        let columns = |projection: Projection<'_>| match projection {
+            Projection::None => Columns::None,
+            Projection::All => Columns::All,
+            Projection::Columns(_) => Columns::List(projection.columns().collect()),
+        };
+        Ok(Operation {
+            kind,
+            lock,
+            table,
+            schema_version,
+            hash,
+            key: key.to_vec(),
+            conditions: body.conditions.into(),
+            expiry: body.expiry,
+            before: columns(body.before),
+            after: columns(body.after),
+            version: body.version,
+            row: body.row.map(<[u8]>::to_vec),
+            assignments: body.assignments.map(|assignments| assignments.0.to_vec()),
+        })
+    }
+}
+
 impl Operation {
     /// An operation on the row with this key, without anything else. Insert and Write need a row yet.
     ///

@@ -19,6 +19,7 @@ use crate::{
     replication::Role,
     result::ResultCode,
     search::SearchIndex,
+    stored_program::TriggerEvents,
     value::{Value, ValueRef},
     wire::Malformed,
 };
@@ -712,6 +713,7 @@ pub struct Schema {
     is_link_target: bool,
     has_way_back: bool,
     has_normal_json: bool,
+    triggers: TriggerEvents,
     role: Role,
     row_bytes_max: usize,
     constraints: Option<Arc<TableConstraints>>,
@@ -790,6 +792,7 @@ impl Schema {
             is_link_target: false,
             has_way_back: false,
             has_normal_json: false,
+            triggers: TriggerEvents::default(),
             role: Role::Ordinary,
             row_bytes_max,
             constraints,
@@ -930,6 +933,16 @@ impl Schema {
     #[inline]
     pub fn role(&self) -> Role {
         self.role
+    }
+
+    pub(crate) fn with_triggers(self, triggers: TriggerEvents) -> Schema {
+        self.changed(|schema| schema.triggers = triggers)
+    }
+
+    /// The events for which the table has triggers.
+    #[inline]
+    pub fn triggers(&self) -> TriggerEvents {
+        self.triggers
     }
 
     pub(crate) fn with_frozen(self, is_frozen: bool) -> Schema {

@@ -3,6 +3,8 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::operation::OperationKind;
+
 /// Stored programs of a cluster.
 pub const PROGRAMS_MAX: usize = 20_000;
 /// Bytes of text in one program's definition.
@@ -58,6 +60,44 @@ impl TriggerEvent {
             TriggerEvent::Update => "UPDATE",
             TriggerEvent::Delete => "DELETE",
         }
+    }
+}
+
+/// The events for which a table has triggers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TriggerEvents(u8);
+
+impl TriggerEvents {
+    /// Whether there is none.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Whether it has this one.
+    #[inline]
+    pub fn contains(self, event: TriggerEvent) -> bool {
+        self.0 & 1 << event as u8 != 0
+    }
+
+    /// Whether an operation of this kind can fire a trigger. A write inserts a missing row, and updates an existing one.
+    #[inline]
+    pub fn concern(self, kind: OperationKind) -> bool {
+        match kind {
+            OperationKind::Insert => self.contains(TriggerEvent::Insert),
+            OperationKind::Update => self.contains(TriggerEvent::Update),
+            OperationKind::Write => {
+                self.contains(TriggerEvent::Insert) || self.contains(TriggerEvent::Update)
+            }
+            OperationKind::Delete => self.contains(TriggerEvent::Delete),
+            OperationKind::Read | OperationKind::LockRange => false,
+        }
+    }
+}
+
+impl FromIterator<TriggerEvent> for TriggerEvents {
+    fn from_iter<I: IntoIterator<Item = TriggerEvent>>(events: I) -> TriggerEvents {
+        TriggerEvents(events.into_iter().fold(0, |all, event| all | 1 << event as u8))
     }
 }
 

@@ -20,6 +20,7 @@ pub mod redis;
 pub mod replication;
 pub mod seats;
 pub mod sql;
+pub mod triggers;
 pub mod web;
 
 pub use auth::{access, certificate, limits, tokens};

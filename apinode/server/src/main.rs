@@ -25,6 +25,7 @@ use twofold_apinode_server::{
     limits, memcached, memory as accounts,
     monitor::Monitor,
     redis, replication, sql,
+    triggers::Triggers,
     web::Web,
 };
 use twofold_client::{
@@ -510,6 +511,7 @@ async fn serve(
             items,
             handle.with_durability(choices.memcached),
             access.with_durability(choices.memcached),
+            Triggers::new(servers.sql.clone(), handle.clone()),
         ));
         let statements = sockets.sql.listen(BACKLOG)?;
         spawn_local(servers.sql.clone().serve(place, statements, handle.clone()));

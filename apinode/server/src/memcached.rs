@@ -42,6 +42,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
+use twofold_apinode::sql::runner::{NewRows, RowSession};
 use twofold_client::{
     admission::{self, Places},
     handle::{Handle, Tables},
@@ -57,6 +58,7 @@ use crate::{
     limits::Seat,
     memory::{self, PartialRequest, Watched},
     seats::{Frontend, Seats},
+    triggers::Triggers,
 };
 
 /// This protocol by ALPN.
@@ -131,12 +133,14 @@ impl Server {
         listener: TcpListener,
         handle: Handle,
         access: Access,
+        triggers: Triggers,
     ) {
         let seats = self.seats.clone();
         let thread = Rc::new(Thread {
             server: self,
             handle,
             access,
+            triggers,
             items: RefCell::default(),
             buffer: RefCell::new(vec![0; READ_BYTES]),
             spare: RefCell::default(),
@@ -231,6 +235,7 @@ struct Thread {
     server: Arc<Server>,
     handle: Handle,
     access: Access,
+    triggers: Triggers,
     /// How operations on items are written, by what is known of the tables and by what may be used.
     items: RefCell<(Arc<Tables>, Keyspaces)>,
     /// Where all of them read; what was read is copied to its connection at once, so an idle one holds no buffer.
@@ -380,7 +385,16 @@ impl Thread {
                         deferring = Some(known.handle.deferring());
                     }
                     let handle = deferring.as_ref().unwrap_or(&known.handle);
-                    let (results, held) = handle.execute_following(batch, options, admitted, schema_of).await;
+                    let (results, held) =
+                        match tables.as_ref().filter(|tables| RowSession::is_needed(tables, &batch)) {
+                            Some(tables) if admitted.is_ok() => {
+                                // Its requests are admitted one by one.
+                                drop(admitted);
+                                let session = self.triggers.open(known, NewRows::Encoded);
+                                Box::pin(session.execute(batch, options, tables.clone())).await
+                            }
+                            _ => handle.execute_following(batch, options, admitted, schema_of).await,
+                        };
                     connection.executed(&results);
                     durations::MEMCACHED.ended(began, || slow(&connection, stream, &results));
                     drop(results);

@@ -2,10 +2,12 @@
 
 use std::{borrow::Cow, io::Write, sync::Arc};
 
+use twofold_expr::{domain, types::SqlType};
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     key::{distribution_hash, encode_key},
+    limits::ROW_BYTES_MAX,
     operation::ResultCode,
     placement::KeyHash,
     schema::{Column, ColumnType, Schema, Table},
@@ -150,11 +152,18 @@ impl Items {
         let flags = config.flags.as_deref().map(column).transpose()?;
         let values = config.values.iter().map(|name| column(name)).collect::<Result<Vec<u16>, Error>>()?;
         if let Some(&index) = values.iter().chain([&key]).find(|&&index| {
-            let column_type = schema.columns[usize::from(index)].column_type;
-            matches!(column_type, ColumnType::Date | ColumnType::DateTime | ColumnType::Timestamp)
+            // These are not stored as they read.
+            match (SqlType::of(schema.column(index)), schema.column(index).column_type) {
+                (SqlType::Decimal { scale, .. }, stored) => {
+                    scale > 0 || matches!(stored, ColumnType::Binary { .. })
+                }
+                (sql_type, _) => sql_type.is_date_or_time(),
+            }
         }) {
             let column = &schema.columns[usize::from(index)].name;
-            return Err(wrong(format!("needs `{column}` to be numeric, boolean, text or binary")));
+            return Err(wrong(format!(
+                "needs `{column}` to be integer, floating-point, boolean, text or binary"
+            )));
         }
         Items::checked(schema.clone(), config.prefix.len(), key, flags, None, values)
     }
@@ -277,8 +286,14 @@ impl Items {
         (0..count).try_for_each(|place| {
             let part = self.part(value, place);
             let column = self.schema.column(self.values[place]);
-            let fits = column.fit(self.parse(self.values[place], part)?).map(|_| ());
-            fits.map_err(|code| self.unfit(self.values[place], part, code))
+            let value = column.fit(self.parse(self.values[place], part)?);
+            let value = value.map_err(|code| self.unfit(self.values[place], part, code))?;
+            // A data node cannot check a value that is stored in parts. It checks the others, also after an append.
+            match part.len() > ROW_BYTES_MAX / 2 / count {
+                true => domain::check(&self.schema, column, &value)
+                    .map_err(|_| self.unfit(self.values[place], part, ResultCode::WrongType)),
+                false => Ok(()),
+            }
         })
     }
 

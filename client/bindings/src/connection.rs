@@ -38,6 +38,8 @@ pub struct Options {
     pub timeout_ms: u32,
     /// When commits are acknowledged; `None` leaves that to the tables and the cluster.
     pub durability: Option<Durability>,
+    /// See [`Cluster::skipping_triggers`].
+    pub skip_triggers: bool,
 }
 
 impl Options {
@@ -163,6 +165,7 @@ async fn serve(options: Options, connected: oneshot::Sender<Result<Connection>>)
             Ok(cluster) => cluster,
             Err(error) => return drop(connected.send(Err(error.into()))),
         };
+    let cluster = if options.skip_triggers { cluster.skipping_triggers() } else { cluster };
     let ((tasks, mut started), (_running, ended)) = (mpsc::unbounded_channel(), oneshot::channel());
     let (has_failed, runtime) = (Arc::new(AtomicBool::new(false)), runtime::Handle::current());
     let live = Live { cluster: cluster.clone(), runtime, has_failed: has_failed.clone(), tasks };

@@ -133,6 +133,7 @@ fn options(reader: &mut Reader<'_>) -> Result<Options> {
         connect_timeout_ms: reader.u32()?,
         timeout_ms: reader.u32()?,
         durability: Options::durability_of(reader.u8()?)?,
+        skip_triggers: reader.u8()? != 0,
     })
 }
 

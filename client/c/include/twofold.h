@@ -145,6 +145,8 @@ typedef struct tf_options {
   uint32_t timeout_ms;
   // TF_DURABILITY_DEFAULT (false), TF_DURABILITY_DISK (true) or TF_DURABILITY_MEMORY.
   uint8_t durable;
+  // Lets writes to tables with triggers succeed without firing them.
+  uint8_t skip_triggers;
 } tf_options;
 
 // A connection. Handles can be copied and shared between threads. Using a closed one is an error.

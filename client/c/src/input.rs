@@ -109,6 +109,7 @@ pub(crate) unsafe fn options(addresses: *const c_char, options: *const tf_option
             connect_timeout_ms: given.connect_timeout_ms,
             timeout_ms: given.timeout_ms,
             durability: Options::durability_of(given.durable)?,
+            skip_triggers: given.skip_triggers != 0,
         })
     }
 }

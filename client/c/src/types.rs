@@ -45,6 +45,8 @@ pub struct tf_options {
     pub timeout_ms: u32,
     /// TF_DURABILITY_DEFAULT (false), TF_DURABILITY_DISK (true) or TF_DURABILITY_MEMORY.
     pub durable: u8,
+    /// Lets writes to tables with triggers succeed without firing them.
+    pub skip_triggers: u8,
 }
 
 /// The tables and the cluster decide when commits are acknowledged. By default they wait for the disks.

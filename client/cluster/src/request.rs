@@ -18,11 +18,12 @@ use twofold_proto::{
         Catalog, CatalogChange, Optimistic, QueryConf, QueryReq, QueryTarget, Report, Status, StreamReply,
         StreamRequest, Subject, TransactionState, WhenLocked,
     },
-    operation::Operation,
+    operation::{Operation, OperationRef},
     partition_set::PartitionSet,
     placement::KeyHash,
     time::Duration,
     view::View,
+    wire::Reader,
 };
 
 pub use self::dependency::{Dependency, Policy};
@@ -45,6 +46,12 @@ impl Operations {
             encoded.count += 1;
         }
         encoded
+    }
+
+    /// Parses operations that this process has encoded.
+    pub fn iter(&self) -> impl Iterator<Item = OperationRef<'_>> {
+        let mut reader = Reader::new(&self.bytes, "operations");
+        (0..self.count).map_while(move |_| OperationRef::parse_large(&mut reader).ok())
     }
 }
 
@@ -187,10 +194,12 @@ pub struct Locking {
     pub table_locks: Option<u64>,
     /// Whether writes neither check foreign keys nor take their actions. It has no effect before cluster version 8.
     pub skips_foreign_keys: bool,
-    /// Whether the writes contain the values of their generated columns, which only SQL can compute.
-    pub maintains_generated: bool,
+    /// See [`LockOptions::applies_sql_rules`](twofold_proto::message::LockOptions::applies_sql_rules).
+    pub applies_sql_rules: bool,
     /// See [`LockOptions::is_verbatim`](twofold_proto::message::LockOptions::is_verbatim).
     pub is_verbatim: bool,
+    /// Whether tables with triggers accept the writes, which fire none.
+    pub skips_triggers: bool,
 }
 
 /// What changes the way in which a request runs.

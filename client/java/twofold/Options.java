@@ -22,6 +22,7 @@ public final class Options {
     private int connectTimeoutMs;
     private int timeoutMs;
     private Durability durability = Durability.DEFAULT;
+    private boolean skipTriggers;
 
     /** The defaults. */
     public Options() {}
@@ -67,6 +68,12 @@ public final class Options {
         return durability(waits ? Durability.DISK : Durability.DEFAULT);
     }
 
+    /** Lets writes to tables with triggers succeed without firing them. */
+    public Options skipTriggers(boolean skips) {
+        skipTriggers = skips;
+        return this;
+    }
+
     private static int milliseconds(Duration time) {
         if (time.toDays() >= 24 || time.toMillis() < 1) {
             throw new IllegalArgumentException("a timeout must be from 1 ms to 24 days, not " + time);
@@ -77,6 +84,6 @@ public final class Options {
     Request request(String addresses) {
         var request = new Request(Request.Command.CONNECT, 0, null).text(addresses);
         request.text(tls).text(secretFile).text(zone).count(connectTimeoutMs).count(timeoutMs);
-        return request.choice(durability);
+        return request.choice(durability).flag(skipTriggers);
     }
 }

@@ -21,6 +21,8 @@ export interface Options {
   durability?: "disk" | "memory";
   /** `true` means `durability: "disk"`, and `false` makes no choice. */
   durable?: boolean;
+  /** Lets writes to tables with triggers succeed without firing them. */
+  skipTriggers?: boolean;
 }
 
 export interface TransactionOptions {
@@ -216,10 +218,12 @@ export type { Cluster, Transaction };
 
 /** Connects to management nodes: `host` or `host:port`, separated by commas. */
 export async function connect(addresses: string, options: Options = {}): Promise<Cluster> {
-  checkOptions(options, ["tls", "secretFile", "zone", "connectTimeoutMs", "timeoutMs", "durability", "durable"]);
+  const known = ["tls", "secretFile", "zone", "connectTimeoutMs", "timeoutMs", "durability", "durable", "skipTriggers"];
+  checkOptions(options, known);
   const request = new Request(Command.Connect, 0).text(addresses);
   request.text(options.tls ?? "").text(options.secretFile ?? "").text(options.zone ?? "");
   request.count(wholeNumber("connectTimeoutMs", options.connectTimeoutMs, 1) ?? 0);
   request.count(wholeNumber("timeoutMs", options.timeoutMs, 1) ?? 0).byte(durabilityNumber(options));
+  request.byte(options.skipTriggers === true ? 1 : 0);
   return new Cluster((await request.start()).handle(), Mode.Independent);
 }

@@ -43,13 +43,22 @@ impl Object {
         tls: String,
         secret_file: String,
         zone: String,
-        connect_timeout_ms: u32,
-        timeout_ms: u32,
+        timeouts_ms: (u32, u32),
         durability: u8,
+        skip_triggers: bool,
     ) -> PyResult<Request> {
         let durability = checked(|| Options::durability_of(durability))?;
-        let options =
-            Options { addresses, tls, secret_file, zone, connect_timeout_ms, timeout_ms, durability };
+        let (connect_timeout_ms, timeout_ms) = timeouts_ms;
+        let options = Options {
+            addresses,
+            tls,
+            secret_file,
+            zone,
+            connect_timeout_ms,
+            timeout_ms,
+            durability,
+            skip_triggers,
+        };
         Request::new(|| Ok(Connection::open(options).map(|open| Reply::Object(Some(Object::new(open))))))
     }
 

@@ -19,7 +19,13 @@ class Request(Generic[_T]):
 class Object:
     @staticmethod
     def connect(
-        addresses: str, tls: str, secret_file: str, zone: str, connect_timeout_ms: int, timeout_ms: int, durability: int
+        addresses: str,
+        tls: str,
+        secret_file: str,
+        zone: str,
+        timeouts_ms: tuple[int, int],
+        durability: int,
+        skip_triggers: bool,
     ) -> Request[Object]: ...
     def close(self) -> Request[None]: ...
     def release(self) -> None: ...

@@ -27,6 +27,7 @@ class Options(TypedDict, total=False):
     timeout: float | None
     durability: Literal["disk", "memory"] | None
     durable: bool
+    skip_triggers: bool
 
 
 class Range(TypedDict, total=False):
@@ -68,9 +69,9 @@ def connect(addresses: str, **options: Unpack[Options]) -> Request[Object]:
         os.fspath(options.get("tls") or ""),
         os.fspath(options.get("secret_file") or ""),
         options.get("zone") or "",
-        milliseconds(options.get("connect_timeout")),
-        milliseconds(options.get("timeout")),
+        (milliseconds(options.get("connect_timeout")), milliseconds(options.get("timeout"))),
         durability_number(options.get("durability"), options.get("durable", False)),
+        options.get("skip_triggers", False),
     )
 
 

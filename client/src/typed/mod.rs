@@ -8,6 +8,7 @@ mod window;
 use std::{any::type_name, fmt, marker::PhantomData, sync::Arc};
 
 use smallvec::SmallVec;
+use twofold_expr::domain;
 use twofold_proto::{
     error::{self, ErrorCode},
     key::IntegerKey,
@@ -67,6 +68,8 @@ struct Mapping {
     fields: Vec<Option<usize>>,
     /// The columns that have no direct field, ascending.
     indirect: Vec<u16>,
+    /// The columns of its fields whose [types are restricted](domain::is_restricted).
+    restricted: Vec<u16>,
     /// Whether reads fetch the whole row, because the record has every column outside the key.
     reads_whole: bool,
     /// Why a record does not suffice for a new row.
@@ -102,7 +105,10 @@ impl Table {
         let incomplete = missing().find_map(|index| assemble::default_value(schema, index).err());
         let (window, integer_key) =
             (WindowLayout::new(schema, R::FIELDS, &columns, &offsets), IntegerKey::of(schema));
+        let restricted =
+            columns.iter().copied().filter(|&at| domain::is_restricted(schema.column(at))).collect();
         let mapping = Arc::new(Mapping {
+            restricted,
             columns,
             offsets,
             window,
@@ -234,6 +240,12 @@ impl<R: Record> TypedTable<R> {
         let (schema, mapping) = (self.schema(), &*self.mapping);
         if let Some(error) = &mapping.incomplete {
             return Err(error.clone());
+        }
+        let is_plain = |&at: &u16| domain::is_plain(schema.column(at), &self.value_of(record, at));
+        if !mapping.restricted.iter().all(is_plain) {
+            let named = self.columns().enumerate().map(|(position, name)| Ok((name, record.value(position))));
+            (*key, *body) = assemble::row(schema, named)?;
+            return Ok(());
         }
         key.clear();
         body.clear();

@@ -189,8 +189,8 @@ impl Worker {
             return false;
         }
         if operation.writes() {
-            let is_batched =
-                plan.can_batch(operation) && self.batch_write(client, head, operation, *place, plan);
+            let is_batched = plan.can_batch(operation)
+                && self.batch_write(client, head, (operation, *binding), *place, plan);
             if is_batched {
                 self.cx.sampler.note(self.cx.now, place.table, place.partition, operation.key);
             }

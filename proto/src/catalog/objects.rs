@@ -80,6 +80,11 @@ impl Definitions {
         self.programs.triggers.get(table).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether any table has a trigger.
+    pub fn has_triggers(&self) -> bool {
+        !self.programs.triggers.is_empty()
+    }
+
     /// Changes the list of stored programs.
     pub fn edit_programs(&mut self, change: impl FnOnce(&mut Vec<Arc<StoredProgram>>)) {
         let mut list = self.programs.list.clone();

@@ -59,7 +59,9 @@ impl Definitions {
     /// # Errors
     /// Those of [`Table::check`].
     pub fn schema(&self, table: &CatalogTable) -> Result<Schema, InvalidTable> {
+        let activations = self.triggers(&table.name).iter().flat_map(|trigger| &trigger.activation);
         Ok(Schema::with_def(table.def.clone(), table.stored.clone())?
+            .with_triggers(activations.map(|activation| activation.event).collect())
             .with_constraints(self.resolved_constraints(table))
             .with_role(self.role(table))
             .with_frozen(self.is_frozen(table))
@@ -111,6 +113,15 @@ impl Definitions {
     /// Whether a table is the rebuilt copy of one that is closed.
     pub fn is_closing_shadow(&self, table: TableId) -> bool {
         self.closed.values().any(|shadow| *shadow == Some(table))
+    }
+
+    /// Whether a table has generated columns, triggers, or partitions that some rows lack. Data nodes cannot apply all of those.
+    pub fn has_sql_rules(&self, table: TableId) -> bool {
+        self.table_by_id(table).is_some_and(|table| {
+            table.has_generated_columns()
+                || table.may_lack_partition()
+                || !self.triggers(&table.name).is_empty()
+        })
     }
 
     /// Whether only replication may change a table.

@@ -212,6 +212,11 @@ impl TableDef {
         self.columns.iter().any(|column| column.generated.is_some())
     }
 
+    /// Whether a row can belong to none of its partitions.
+    pub fn may_lack_partition(&self) -> bool {
+        self.partitioning.is_some() && self.coverage != Some(Coverage::All)
+    }
+
     /// The columns that users see, with their positions.
     pub fn shown_columns(&self) -> impl Iterator<Item = (usize, &ColumnDef)> {
         self.columns.iter().enumerate().filter(|(_, column)| !column.is_hidden)

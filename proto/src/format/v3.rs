@@ -190,7 +190,7 @@ v3_enums! {
         32 BadConfig, 33 JoinRefused, 34 NoLeader, 35 LastOfGroup, 36 NoSuchNode, 37 RegisterLost, 38 NotRunning,
         39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged, 44 NoParentRow,
         45 RowIsReferenced, 46 CheckViolated, 47 CascadeTooDeep, 48 NeededByConstraint, 49 StreamGap, 50 ReadOnly,
-        51 Replication, 52 TopologyRefused, 53 DiskFull, 54 RowDamaged
+        51 Replication, 52 TopologyRefused, 53 DiskFull, 54 RowDamaged, 55 HasTrigger
     };
 }
 

@@ -32,30 +32,34 @@ pub struct LockOptions {
     pub table_locks: u64,
     /// Whether writes neither check foreign keys nor take their actions. Requires cluster version 8.
     pub skips_foreign_keys: bool,
-    /// Whether the sender keeps generated columns correct. Without it, rows of tables that have any cannot be inserted or updated.
+    /// Whether the sender applies the [rules that only SQL can](crate::catalog::Definitions::has_sql_rules), or is exempt from them.
     /// Requires cluster version 8.
-    pub maintains_generated: bool,
+    pub applies_sql_rules: bool,
     /// Whether Insert, Write and Delete operations store exactly what they are given, even on a standby. They check no condition or
     /// constraint, and maintain no internal table but copies. Requires cluster version 10.
     ///
-    /// From cluster version 18, this and `maintains_generated` together mark the link from MySQL instead. Its writes are ordinary
+    /// From cluster version 18, this and `applies_sql_rules` together mark the link from MySQL instead. Its writes are ordinary
     /// ones, which the link's databases also accept.
     pub is_verbatim: bool,
+    /// Whether a native client may write a table without firing its triggers. Requires cluster version 25.
+    pub skips_triggers: bool,
 }
 
 impl LockOptions {
     /// The bit of the first byte that holds `skips_foreign_keys`.
     const SKIPS_FOREIGN_KEYS: u8 = 0x80;
-    /// The bit of the first byte that holds `maintains_generated`.
-    const MAINTAINS_GENERATED: u8 = 0x40;
+    /// The bit of the first byte that holds `applies_sql_rules`.
+    const APPLIES_SQL_RULES: u8 = 0x40;
     /// The bit of the first byte that holds `is_verbatim`.
     const IS_VERBATIM: u8 = 0x20;
+    /// The bit of the first byte that holds `skips_triggers`.
+    const SKIPS_TRIGGERS: u8 = 0x10;
 
     /// Whether they are those of the link from MySQL.
     #[doc(hidden)]
     #[inline]
     pub fn is_of_link(&self) -> bool {
-        self.is_verbatim && self.maintains_generated
+        self.is_verbatim && self.applies_sql_rules
     }
 
     /// Appends the options.
@@ -64,8 +68,9 @@ impl LockOptions {
         out.put_u8(
             self.when_locked as u8
                 | flag(self.skips_foreign_keys, Self::SKIPS_FOREIGN_KEYS)
-                | flag(self.maintains_generated, Self::MAINTAINS_GENERATED)
-                | flag(self.is_verbatim, Self::IS_VERBATIM),
+                | flag(self.applies_sql_rules, Self::APPLIES_SQL_RULES)
+                | flag(self.is_verbatim, Self::IS_VERBATIM)
+                | flag(self.skips_triggers, Self::SKIPS_TRIGGERS),
         );
         out.put_u32(self.timeout_ms);
         out.put_u64(self.table_locks);
@@ -77,7 +82,11 @@ impl LockOptions {
         let first = reader.u8()?;
         let when_locked = *all
             .get(usize::from(
-                first & !(Self::SKIPS_FOREIGN_KEYS | Self::MAINTAINS_GENERATED | Self::IS_VERBATIM),
+                first
+                    & !(Self::SKIPS_FOREIGN_KEYS
+                        | Self::APPLIES_SQL_RULES
+                        | Self::IS_VERBATIM
+                        | Self::SKIPS_TRIGGERS),
             ))
             .ok_or(Malformed("lock options"))?;
         let skips_foreign_keys = first & Self::SKIPS_FOREIGN_KEYS != 0;
@@ -86,7 +95,8 @@ impl LockOptions {
             timeout_ms: reader.u32()?,
             table_locks: reader.u64()?,
             skips_foreign_keys,
-            maintains_generated: first & Self::MAINTAINS_GENERATED != 0,
+            skips_triggers: first & Self::SKIPS_TRIGGERS != 0,
+            applies_sql_rules: first & Self::APPLIES_SQL_RULES != 0,
             is_verbatim: first & Self::IS_VERBATIM != 0,
         })
     }

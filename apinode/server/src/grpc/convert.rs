@@ -189,15 +189,18 @@ pub(crate) fn operation(
         return Draft::read(table.schema, key(table.schema, given)?);
     }
     let Some(kind) = given.kind else { return error(ErrorCode::Malformed, "the operation kind is not set") };
-    let (schema, mut automatic) = (table.schema, automatic.filter(|_| automatic::applies(&table, given)));
+    let (schema, fires_triggers) =
+        (table.schema, automatic.is_some() && table.schema.triggers().concern(kind));
+    let mut automatic = automatic.filter(|_| !fires_triggers && automatic::applies(&table, given));
+    let row = || given.part(Part::Row).map(|field| Ok((field.name, value_of(field)?)));
     let mut assembly = Box::new(match (kind, automatic.as_deref_mut()) {
+        (OperationKind::Insert | OperationKind::Write, _) if fires_triggers => {
+            Assembly::of_given_columns(kind, schema, row())?
+        }
         (OperationKind::Insert | OperationKind::Write, Some(automatic)) => {
             automatic.new_row(kind, schema, given)?
         }
-        (OperationKind::Insert | OperationKind::Write, None) => {
-            let row = given.part(Part::Row).map(|field| Ok((field.name, value_of(field)?)));
-            Assembly::unhashed_row(kind, schema, row)?
-        }
+        (OperationKind::Insert | OperationKind::Write, None) => Assembly::unhashed_row(kind, schema, row())?,
         _ => Assembly::unhashed(kind, schema, key(schema, given)?)?,
     });
     if !given.conditions.is_empty() {

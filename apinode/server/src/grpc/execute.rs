@@ -8,7 +8,10 @@ use twofold_apinode::{
         Answer, Begin, End, Failure, Isolation, Locking, Operations, Options, Request, Results, Scope,
         Statement, TransactionToken,
     },
-    sql::session::Identity,
+    sql::{
+        runner::{NewRows, RowSession},
+        session::Identity,
+    },
 };
 use twofold_client::{
     assemble::{Assembled, Shape},
@@ -98,6 +101,9 @@ pub(crate) struct Batch<'r, T> {
     pub deadline: Option<Duration>,
 }
 
+/// The present privileges of a request's user, and that user if the request may write.
+pub(super) type User<'u> = (&'u Identity, Option<&'u Principal>);
+
 /// The results of a [`Batch`], still in the cluster's encoding.
 #[derive(Default)]
 pub(crate) struct Executed {
@@ -153,6 +159,8 @@ impl Executed {
 fn is_stale(outcome: &Result<Executed, Failure>, has_newer_catalog: impl Fn() -> bool) -> bool {
     let stale = |failure: &Failure| match failure.error.code {
         ErrorCode::NoSuchTable => has_newer_catalog(),
+        // A data node has learned of a new trigger first.
+        ErrorCode::HasTrigger => true,
         code => code == ErrorCode::StaleSchema,
     };
     outcome.as_ref().map_or_else(stale, |executed| {
@@ -171,7 +179,7 @@ impl Twofold {
         let (mut tries, catalog) = (1, || self.handle.tables().newest().version);
         loop {
             let (identity, known) = (user.current_identity()?, catalog());
-            let outcome = self.run_once(batch, &identity).await;
+            let outcome = self.run_once(batch, (&identity, Some(user))).await;
             if tries == STALE_TRIES || !is_stale(&outcome, || catalog() != known) {
                 return outcome;
             }
@@ -183,18 +191,18 @@ impl Twofold {
     pub(super) async fn run_once(
         &self,
         batch: &Batch<'_, impl Assemble>,
-        identity: &Identity,
+        user: User<'_>,
     ) -> Result<Executed, Failure> {
         let mut ids = Ids::default();
-        let outcome = self.attempt(batch, None, identity, &mut ids).await;
-        if ids.is_empty() { outcome } else { Box::pin(self.settle_ids(batch, identity, ids, outcome)).await }
+        let outcome = self.attempt(batch, None, user, &mut ids).await;
+        if ids.is_empty() { outcome } else { Box::pin(self.settle_ids(batch, user, ids, outcome)).await }
     }
 
     /// Repeats the operations whose generated id a row has already.
     async fn settle_ids(
         &self,
         batch: &Batch<'_, impl Assemble>,
-        identity: &Identity,
+        user: User<'_>,
         mut ids: Ids,
         mut outcome: Result<Executed, Failure>,
     ) -> Result<Executed, Failure> {
@@ -221,7 +229,7 @@ impl Twofold {
             match &mut outcome {
                 Ok(executed) => {
                     attempted = taken.iter().map(|&index| attempted[index]).collect();
-                    let again = self.attempt(batch, Some(&attempted), identity, &mut ids).await;
+                    let again = self.attempt(batch, Some(&attempted), user, &mut ids).await;
                     // The other operations have been applied, so only these fail.
                     let failed = |failure: Failure| Executed {
                         positions: vec![Err(failure.error); attempted.len()],
@@ -229,7 +237,7 @@ impl Twofold {
                     };
                     executed.replace(&attempted, again.unwrap_or_else(failed));
                 }
-                Err(_) => outcome = self.attempt(batch, None, identity, &mut ids).await,
+                Err(_) => outcome = self.attempt(batch, None, user, &mut ids).await,
             }
         }
         outcome
@@ -270,11 +278,11 @@ impl Twofold {
         &self,
         batch: &Batch<'_, impl Assemble>,
         only: Option<&[usize]>,
-        identity: &Identity,
+        (identity, writer): User<'_>,
         ids: &mut Ids,
     ) -> Result<Executed, Failure> {
-        let tables = self.handle.tables().newest();
-        let tables = Permitted { tables: &tables, identity };
+        let catalog = self.handle.tables().newest();
+        let tables = Permitted { tables: &catalog, identity };
         let (options, isolation) = convert::options(&tables, batch.options, batch.deadline)?;
         if batch.operations.is_empty() {
             return Err(Error::new(ErrorCode::Malformed, "the request has no operations").into());
@@ -302,10 +310,24 @@ impl Twofold {
             }
         };
         let keys = Keys::of(&assembled);
+        // Its requests are admitted one by one.
+        let writer = writer.filter(|_| RowSession::is_needed(&catalog, &assembled.operations));
+        let (triggers, admitted) = match writer {
+            Some(user) => {
+                drop(admitted);
+                (Some(self.triggers.open(user, NewRows::Assigned)), None)
+            }
+            None => (None, admitted),
+        };
         if batch.mode == pb::Mode::Independent {
-            let (shapes, results, held) = match assembled.shapes.is_empty() {
-                true => Default::default(),
-                false => batch.handle.execute_assembled(assembled, options, Ok(admitted)).await,
+            let (shapes, results, held) = match triggers {
+                Some(session) => {
+                    let (results, held) =
+                        Box::pin(session.execute(assembled.operations, options, catalog)).await;
+                    (assembled.shapes, results, held)
+                }
+                None if assembled.shapes.is_empty() => Default::default(),
+                None => batch.handle.execute_assembled(assembled, options, Ok(admitted)).await,
             };
             let mut sent = 0..;
             let position =
@@ -338,8 +360,11 @@ impl Twofold {
             options,
         };
         // A client that disconnects drops this future, which abandons the transaction.
-        let pending = batch.handle.begin_admitted(Request::Statement(statement), Ok(admitted)).await;
-        let delivery = pending.delivery().await;
+        let request = Request::Statement(statement);
+        let delivery = match &triggers {
+            Some(session) => Box::pin(session.submit(request, catalog)).await,
+            None => batch.handle.begin_admitted(request, Ok(admitted)).await.delivery().await,
+        };
         transaction.ended();
         match delivery {
             (Answer::Statement { epoch, token, results, .. }, held) => {

@@ -66,6 +66,7 @@ use crate::{
     durations::{self, Slow},
     memory::SMALL_REQUEST,
     sql,
+    triggers::Triggers,
 };
 use access::Guarded;
 pub use access::{Caller, incoming};
@@ -95,6 +96,7 @@ type Reply<T> = Result<Response<T>, Status>;
 pub struct Twofold {
     pub(crate) handle: Handle,
     pub(crate) queries: Queries,
+    triggers: Triggers,
     calls: Calls,
     /// Has the AUTO_INCREMENT counters.
     sql: Arc<sql::Server>,
@@ -236,7 +238,15 @@ impl Twofold {
     /// The service for the calling thread, which needs a runtime for local tasks.
     pub(crate) fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
         let queries = Queries::new(statements.clone(), handle.clone());
-        Twofold { queries, handle, calls: Calls::default(), sql: statements, writer: Arc::default() }
+        let triggers = Triggers::new(statements.clone(), handle.clone());
+        Twofold {
+            queries,
+            triggers,
+            handle,
+            calls: Calls::default(),
+            sql: statements,
+            writer: Arc::default(),
+        }
     }
 
     /// Fails if so many operations are queued that another request is not worth decoding.

@@ -15,11 +15,14 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
 use twofold_apinode::{
     request::{Answer, Begin, Durability, End, Failure, Request, Statement},
-    sql::{runner::accounts::revoked, session::Identity},
+    sql::{
+        runner::{NewRows, RowSession, accounts::revoked},
+        session::Identity,
+    },
 };
 use twofold_client::{
     assemble::{Assembled, Shape},
-    handle::{Handle, Held, Transaction},
+    handle::{Handle, Held, Tables, Transaction},
     whole_rows::Keys,
 };
 use twofold_grpc::{codec, v1 as pb};
@@ -45,6 +48,7 @@ use crate::{
     auth::{lock, logins::AccountWatch},
     durations::{self, Slow},
     sql,
+    triggers::{TriggerSession, Triggers},
 };
 
 /// Requests of a session that have not been answered; more wait in the client.
@@ -71,6 +75,8 @@ struct Open {
     is_revoked: bool,
     /// The last choice of one of its requests.
     durability: Option<Durability>,
+    /// Runs it if any table had a trigger when it began. A trigger must see all earlier writes, so that cannot be decided later.
+    triggers: Option<TriggerSession>,
 }
 
 /// A request that was sent on.
@@ -87,6 +93,7 @@ struct Sent {
 struct Session {
     handle: Handle,
     sql: Arc<sql::Server>,
+    triggers: Triggers,
     writer: Arc<Mutex<Writer>>,
     known: Arc<Principal>,
     peer: Option<SocketAddr>,
@@ -138,7 +145,7 @@ pub(super) fn open(
 
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
-    Twofold { sql, writer, .. }: Twofold,
+    Twofold { sql, triggers, writer, .. }: Twofold,
     known: Arc<Principal>,
     presence: &Arc<sql::Presence>,
     mut requests: Messages<Encoded>,
@@ -151,6 +158,7 @@ async fn serve(
     let mut session = Session {
         handle: presence.handle(&known.handle, known.share.account()),
         sql,
+        triggers,
         writer,
         known,
         identity,
@@ -230,22 +238,21 @@ impl Session {
                 Ok(())
             }
         };
+        let catalog = self.handle.tables().newest();
         let statement = match turn {
-            Ok(()) => self.statement(request, operations, &mut Ids::default()).await,
+            Ok(()) => self.statement(request, operations, &catalog, &mut Ids::default()).await,
             Err(error) => Err(error.into()),
         };
         match statement {
             Ok((statement, shapes, keys)) => {
                 let (handle, began) = (statement.handle, Instant::now());
                 let sent = Sent { request: number, transaction, handle, shapes, keys, began };
-                let pending = self.handle.begin(Request::Statement(statement)).await;
-                let answered = self.answered.clone();
+                let request = Request::Statement(statement);
+                match &self.open[&transaction].triggers {
+                    Some(session) => self.answer_later(sent, session.submit(request, catalog)),
+                    None => self.answer_later(sent, self.handle.begin(request).await.delivery()),
+                }
                 self.unanswered += 1;
-                tokio::spawn(async move {
-                    let delivery = pending.delivery().await;
-                    // A session that is gone needs no answer.
-                    let _ = answered.send((sent, delivery));
-                });
                 None
             }
             Err(failure) => {
@@ -257,6 +264,16 @@ impl Session {
                 Some(failed(number, transaction, &Failure { state, ..failure }))
             }
         }
+    }
+
+    fn answer_later(
+        &self,
+        sent: Sent,
+        delivery: impl Future<Output = (Answer, Option<Held>)> + Send + 'static,
+    ) {
+        let answered = self.answered.clone();
+        // A session that is gone needs no answer.
+        tokio::spawn(async move { _ = answered.send((sent, delivery.await)) });
     }
 
     /// Applies account changes, and rolls back the request's transaction if it began before a revocation.
@@ -304,11 +321,11 @@ impl Session {
         &mut self,
         request: pb::SessionRequest,
         operations: &[impl Assemble],
+        catalog: &Arc<Tables>,
         ids: &mut Ids,
     ) -> Result<(Statement, Vec<Shape>, Keys), Failure> {
         self.check_account(&request)?;
-        let tables = self.handle.tables().newest();
-        let tables = Permitted { tables: &tables, identity: &self.identity };
+        let tables = Permitted { tables: catalog, identity: &self.identity };
         let (mut options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
         let mut converted = Assembled::of_drafts(assemblies(operations.iter(), &tables, &self.handle, ids))?;
         if !ids.is_empty() {
@@ -323,12 +340,17 @@ impl Session {
         let timestamp = (request.age > 0).then_some(request.age);
         let begin = request.begin.then_some(Begin { isolation, timestamp });
         if begin.is_some() {
-            self.begin(request.transaction)?;
+            self.begin(request.transaction, catalog)?;
         }
         let Some(open) = self.open.get_mut(&request.transaction).filter(|open| !open.ending) else {
             let text = format!("transaction {} is not open", request.transaction);
             return Err(Error::new(ErrorCode::NoSuchTransaction, text).into());
         };
+        if open.triggers.is_none() && RowSession::is_needed(catalog, &converted.operations) {
+            self.open.remove(&request.transaction);
+            let text = "a trigger was created after the transaction began, so it was rolled back";
+            return Err(Error::new(ErrorCode::TransactionFailed, text).into());
+        }
         let undo = !request.rollback_to.is_empty();
         let number = open.number_statement(&request.rollback_to, request.savepoint)?;
         open.ending = end != End::Stay;
@@ -339,7 +361,7 @@ impl Session {
         Ok((Statement { handle, begin, number, undo, operations, end, options }, converted.shapes, keys))
     }
 
-    fn begin(&mut self, transaction: u64) -> Result<(), Failure> {
+    fn begin(&mut self, transaction: u64, catalog: &Tables) -> Result<(), Failure> {
         let open = self.open.len();
         match self.open.entry(transaction) {
             Entry::Occupied(_) => Err(malformed(format!("transaction {transaction} is already open"))),
@@ -356,6 +378,8 @@ impl Session {
                     ending: false,
                     is_revoked: false,
                     durability: None,
+                    triggers: (catalog.definitions().has_triggers())
+                        .then(|| self.triggers.open(&self.known, NewRows::Assigned)),
                 });
                 Ok(())
             }
@@ -416,7 +440,12 @@ impl Session {
                 end: End::Rollback,
                 ..Statement::default()
             };
-            under_way.push(self.handle.begin(Request::Statement(statement)).await);
+            match &open.triggers {
+                Some(session) => {
+                    drop(session.submit(Request::Statement(statement), self.handle.tables().newest()).await)
+                }
+                None => under_way.push(self.handle.begin(Request::Statement(statement)).await),
+            }
         }
         for pending in under_way {
             pending.answer().await;

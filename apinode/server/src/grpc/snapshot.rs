@@ -73,7 +73,7 @@ async fn serve(
                     options: None,
                     deadline: None,
                 };
-                let executed = service.run_once(&batch, &*identity(known)?).await;
+                let executed = service.run_once(&batch, (&*identity(known)?, None)).await;
                 let executed = executed.map_err(|failure| status(&failure))?;
                 (last(service.encode(&executed, SNAPSHOT_RESULTS, known)), executed.held)
             }

@@ -30,9 +30,8 @@ pub fn code(code: ErrorCode) -> Code {
         ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt | TopologyRefused => {
             Code::FailedPrecondition
         }
-        NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint | ReadOnly | Replication => {
-            Code::FailedPrecondition
-        }
+        NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint | ReadOnly | Replication
+        | HasTrigger => Code::FailedPrecondition,
         StreamGap => Code::OutOfRange,
         CheckViolated => Code::InvalidArgument,
         NotSupported => Code::Unimplemented,
@@ -95,42 +94,9 @@ fn sql_code(error: &SqlError, failure: &Failure) -> Code {
 
 /// What the cluster said to a statement, or else the error of ours that is nearest to MySQL's.
 pub fn sql_failure(error: &SqlError, statement: u16) -> Failure {
-    let nearest = || match error.code {
-        codes::NO_SUCH_TABLE
-        | codes::NO_TABLE_TO_DROP
-        | codes::UNKNOWN_TABLE
-        | codes::UNKNOWN_DATABASE
-        | codes::NO_DATABASE_TO_DROP => ErrorCode::NoSuchTable,
-        codes::TABLE_EXISTS | codes::DATABASE_EXISTS => ErrorCode::TableExists,
-        codes::DUPLICATE_KEY => ErrorCode::DuplicateKey,
-        codes::DUPLICATE_KEY_NAME => ErrorCode::IndexExists,
-        codes::DUPLICATE_COLUMN => ErrorCode::ColumnExists,
-        codes::CANNOT_DROP_KEY => ErrorCode::NoSuchIndex,
-        codes::UNKNOWN_COLUMN => ErrorCode::BadColumn,
-        codes::NOT_SUPPORTED => ErrorCode::NotSupported,
-        codes::OUT_OF_SORT_MEMORY => ErrorCode::TooLarge,
-        codes::ACCESS_DENIED => ErrorCode::NotKnown,
-        codes::DATABASE_DENIED
-        | codes::TABLE_DENIED
-        | codes::COLUMN_DENIED
-        | codes::ROUTINE_DENIED
-        | codes::VIEW_NO_EXPLAIN
-        | codes::PRIVILEGE_NEEDED
-        | codes::NOT_OWNER
-        | codes::READ_ONLY_TABLE => ErrorCode::AccessDenied,
-        codes::DEADLOCK => ErrorCode::Deadlock,
-        codes::LOCK_WAIT_TIMEOUT => ErrorCode::LockWaitTimeout,
-        codes::TABLE_CHANGED => ErrorCode::StaleSchema,
-        codes::TABLE_FULL => ErrorCode::TableFull,
-        codes::TEMPORARY | codes::USER_LIMIT_REACHED => ErrorCode::Overloaded,
-        codes::INTERNAL => ErrorCode::Internal,
-        // Of data, and of what must hold for it.
-        code if code.state.starts_with("22") || code.state.starts_with("23") => ErrorCode::BadValue,
-        _ => ErrorCode::Malformed,
-    };
     let failure = match &error.failure {
         Some(failure) => Failure::clone(failure),
-        None => Error::new(nearest(), error.text.as_str()).into(),
+        None => Error::new(error.nearest_code(), error.text.as_str()).into(),
     };
     Failure { operation: Some(statement), ..failure }
 }

@@ -136,9 +136,12 @@ impl Env<'_> {
         Ok(self.backend.locked().and_then(|locked| locked.run(table, operations)))
     }
 
-    /// Likewise for writes. Those of a table with generated columns need an option that the next request may not have.
+    /// Likewise for writes. Those of a table with rules that only SQL applies need an option that the next request may not have.
     async fn defer(&mut self, table: &BoundTable, writes: &[Operation]) -> Result<Option<Results>, SqlError> {
-        if table.computed.iter().any(|(column, _)| table.columns[*column].is_generated()) {
+        if table.computed.iter().any(|(column, _)| table.columns[*column].is_generated())
+            || !table.schema.triggers().is_empty()
+            || table.schema.def().may_lack_partition()
+        {
             return Ok(None);
         }
         self.on_locked_rows(&table.schema, writes).await

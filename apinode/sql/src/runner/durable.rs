@@ -96,6 +96,13 @@ impl Runner {
         (awaits && (dependency.has_commit || !says_nothing())).then_some(dependency)
     }
 
+    /// What a reply must wait for, after a transaction that no statement has ended.
+    pub(super) fn take_awaited(&mut self) -> Dependency {
+        let awaits =
+            std::mem::take(&mut self.used_tables).awaits(self.session.durability, false, &*self.handle);
+        Some(self.handle.take_dependency()).filter(|_| awaits).unwrap_or_default()
+    }
+
     /// Waits for the commit that precedes a statement that could not be bound. The client is told that statement's error either way.
     pub(super) async fn await_implicit_commit(&mut self) {
         if self.used_tables.awaits(self.session.durability, true, &*self.handle) {

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `statement`, `run` | Bind a statement, dispatch it, and repeat it after a schema change |
 //! | `backend` | Serves the executor |
-//! | `transaction` | Owns the open transaction, its snapshot and its metadata locks |
+//! | `transaction` | Owns the open transaction, its snapshot and its metadata locks. Also runs the row operations that fire triggers. |
 //! | `ddl` | Schema changes |
 //! | `programs` | Procedures, functions and triggers |
 //! | `table_locks`, `user_locks` | LOCK TABLES and GET_LOCK |
@@ -62,6 +62,7 @@ pub use self::{
     show::{is_like, sizes::Sizes},
     statement::{Source, shares},
     thread::{NodeSettings, Thread},
+    transaction::{NewRows, RowSession},
 };
 use crate::error::SqlError;
 pub use crate::{

@@ -190,16 +190,16 @@ impl Runner {
         scoped(self.handle(), self.locking(when_locked))
     }
 
-    /// Like [`Runner::locking_handle`], for operations of the executor, which has computed their generated columns.
+    /// Like [`Runner::locking_handle`], for operations of the executor, which has applied their tables' rules.
     pub(super) fn handle_for(&self, operations: &[Operation], when_locked: WhenLocked) -> Option<Handle> {
         let mut written =
             operations.iter().filter(|operation| operation.kind != OperationKind::Read).peekable();
-        let maintains_generated = self.session.is_replica
+        let applies_sql_rules = self.session.is_replica
             || written.peek().is_some() && {
                 let tables = self.handle().tables();
-                written.any(|operation| tables.has_generated_columns(operation.table))
+                written.any(|operation| tables.definitions().has_sql_rules(operation.table))
             };
-        scoped(self.handle(), Locking { maintains_generated, ..self.locking(when_locked) })
+        scoped(self.handle(), Locking { applies_sql_rules, ..self.locking(when_locked) })
     }
 
     /// The session's options for requests that take locks.
@@ -211,8 +211,9 @@ impl Runner {
             skips_foreign_keys: !self.session.checks_foreign_keys()
                 && self.handle().cluster_version() >= ClusterVersion::V8,
             // Together, these two mark the link from MySQL.
-            maintains_generated: self.session.is_replica,
+            applies_sql_rules: self.session.is_replica,
             is_verbatim: self.session.is_replica,
+            skips_triggers: false,
         }
     }
 

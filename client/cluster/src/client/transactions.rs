@@ -211,8 +211,9 @@ impl Client {
                 .map_or(0, |timeout| timeout.as_millis().clamp(1, u32::MAX.into()) as u32),
             table_locks: locking.table_locks.map_or(Ok(0), number)?,
             skips_foreign_keys,
-            maintains_generated: locking.maintains_generated && self.cluster_version >= ClusterVersion::V8,
+            applies_sql_rules: locking.applies_sql_rules && self.cluster_version >= ClusterVersion::V8,
             is_verbatim: locking.is_verbatim,
+            skips_triggers: locking.skips_triggers && self.cluster_version >= ClusterVersion::V25,
         })
     }
 

@@ -135,8 +135,8 @@ impl CoordinatorState {
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let of_entries = statement.entries.under_way() || statement.entries.foreign_key_round().is_some();
         let mut options = statement.options;
-        // SQL refuses foreign keys whose actions would change a generated column or its inputs.
-        options.maintains_generated |= statement.entries.foreign_key_round().is_some();
+        // Referential actions fire no triggers, and SQL refuses those that would change a generated column or its inputs.
+        options.applies_sql_rules |= statement.entries.foreign_key_round().is_some();
         if options.when_locked == WhenLocked::Wait
             && statement.entries.binding.is_some_and(|binding| binding.intent == Intent::Child)
             && statement.entries.foreign_key_round().is_some_and(|work| work.locks_parents())

@@ -13,7 +13,10 @@ use twofold_proto::{
     ids::{Epoch, Incarnation, TableSet, TransactionId},
     limits::LINK_BYTES_MAX,
     links::LinkId,
-    message::{Coordinator, Image, IndependentWrite, Kind, Outcome, Participant, WriteSetHeader},
+    message::{
+        Coordinator, Image, IndependentWrite, Kind, LockOptions, Outcome, Participant, WriteSetHeader,
+    },
+    metadata_lock::Binding,
     operation::OperationRef,
     reply::LONG_RESULTS_BYTES_MAX,
     wire::{Reader, Writer},
@@ -328,7 +331,7 @@ impl Worker {
         &mut self,
         client: LinkId,
         write: &IndependentWrite,
-        operation: &OperationRef<'_>,
+        (operation, binding): (&OperationRef<'_>, Option<Binding>),
         place: Place,
         plan: &WritePlan,
     ) -> bool {
@@ -397,6 +400,12 @@ impl Worker {
                 return true;
             }
         };
+        let rows = (current.as_ref(), row.map(|(_, body)| body));
+        if plan.rules.is_some()
+            && plan.check_rules(&self.cx, (operation, binding), LockOptions::default(), rows).is_err()
+        {
+            return false;
+        }
         let former_key =
             former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes =

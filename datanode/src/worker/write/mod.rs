@@ -9,6 +9,7 @@ mod large;
 mod memory;
 mod operation;
 mod plan;
+mod rules;
 mod stamps;
 mod way_back;
 

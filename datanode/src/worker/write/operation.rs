@@ -45,7 +45,7 @@ use super::{
     former_key::former_key,
     large::follow_references,
     memory::may_grow,
-    plan::WritePlan,
+    plan::{WritePlan, is_of_sql},
     stamps::{LockedStamp, is_noop_update},
 };
 use crate::worker::{
@@ -243,6 +243,12 @@ impl Worker {
 
         // 3. Check, and derive follow-ups.
         let mut follow_ups = match action {
+            Ok(Action::Put { .. } | Action::Delete)
+                if op.plan.rules.is_some()
+                    && let Err(error) = self.check_rules(op, before.row.as_ref(), &change) =>
+            {
+                Err(error)
+            }
             Ok(Action::Put { .. } | Action::Delete) if !op.plan.is_plain => {
                 self.check_and_derive(op, before.row.as_ref(), &change)
             }
@@ -401,6 +407,17 @@ impl Worker {
         }
     }
 
+    fn check_rules(
+        &self,
+        op: &RowOperation<'_>,
+        before: Option<&CurrentRow<'_>>,
+        change: &Evaluated<'_>,
+    ) -> Result<(), Error> {
+        let options = self.participant.locals().get(op.slot).expect("it runs").options();
+        let after = (change.action != Ok(Action::Delete)).then_some(change.body);
+        op.plan.check_rules(&self.cx, (op.operation, op.binding), options, (before, after))
+    }
+
     /// Checks a write that puts or deletes a row, and encodes its follow-ups. The order decides which of several errors is reported.
     fn check_and_derive(
         &self,
@@ -416,7 +433,7 @@ impl Worker {
         #[cfg(feature = "mutations")]
         let entered = entered.filter(|_| !self.cx.mutated(crate::mutation::Mutation::ForgetOldEntries));
         // SQL tests its rows itself, also by conditions that data nodes cannot evaluate.
-        let is_of_sql = op.binding.is_some_and(|binding| binding.intent != Intent::Checked);
+        let is_of_sql = is_of_sql(op.binding);
         if let (Some(limits), Some(after)) = (&plan.mysql_limits, &after) {
             limits.admit(after, is_of_sql)?;
         }
@@ -426,7 +443,7 @@ impl Worker {
         }
         let options = self.participant.locals().get(op.slot).expect("it runs").options();
 
-        if plan.has_generated_columns && after.is_some() && !options.maintains_generated {
+        if plan.has_generated_columns && after.is_some() && !options.applies_sql_rules {
             let text = format!(
                 "table `{}` has generated columns, so only SQL can insert or update its rows",
                 schema.name

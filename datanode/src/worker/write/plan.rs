@@ -3,15 +3,27 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    ids::TableId, large::parts_table, operation::OperationRef, placement::Groups, replication::Role,
+    error::Error,
+    evaluate::CurrentRow,
+    format::ClusterVersion,
+    ids::TableId,
+    large::parts_table,
+    message::LockOptions,
+    metadata_lock::{Binding, Intent},
+    operation::OperationRef,
+    placement::Groups,
+    replication::Role,
+    row::RowRef,
     schema::Schema,
 };
 use twofold_redis::{layout, operation::is_command};
 
 use super::{
     constraints::{Checks, PurgedRows},
+    rules::Rules,
     way_back::MysqlLimits,
 };
+use crate::worker::context::Context;
 
 /// Which single-row autocommit writes of a table can be [batched](super::batch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +62,8 @@ pub(in crate::worker) struct WritePlan {
     pub has_large_values: bool,
     /// Whether all of the checks and follow-ups above are absent.
     pub is_plain: bool,
+    /// They concern only some writers, so a table with them can still be plain.
+    pub rules: Option<Box<Rules>>,
     /// Whether a write can change the spelling of a key, which the change stream must then be told.
     pub has_collated_key: bool,
     /// Whether its writes note their before-images while the binary log is enabled.
@@ -73,6 +87,12 @@ const POSTING_BYTES: usize = 24;
 /// Reservations for indexes are counted in entries, so that they take little room in a pending write.
 pub(in crate::worker) fn index_bytes(units: u16) -> usize {
     usize::from(units) * INDEX_ENTRY_BYTES
+}
+
+/// Whether an operation with this binding comes from a SQL statement.
+#[inline]
+pub(super) fn is_of_sql(binding: Option<Binding>) -> bool {
+    binding.is_some_and(|binding| binding.intent != Intent::Checked)
 }
 
 impl WritePlan {
@@ -119,6 +139,7 @@ impl WritePlan {
             copies: schema.copies,
             has_large_values: schema.owns_parts(),
             is_plain,
+            rules: Rules::compile(&schema).filter(|_| !is_internal).map(Box::new),
             has_collated_key: schema.has_collated_key(),
             is_logged: if is_internal {
                 schema.name == parts_table(schema.id).name
@@ -158,6 +179,26 @@ impl WritePlan {
     #[inline]
     pub fn accepts(&self, version: u32) -> bool {
         (self.oldest_version..=self.version).contains(&version)
+    }
+
+    /// Checks the [`Rules`] for a write that replaces `before` by the body `after`. Earlier cluster versions have API nodes that
+    /// fire no triggers for row operations.
+    pub fn check_rules(
+        &self,
+        cx: &Context,
+        (operation, binding): (&OperationRef<'_>, Option<Binding>),
+        options: LockOptions,
+        (before, after): (Option<&CurrentRow<'_>>, Option<&[u8]>),
+    ) -> Result<(), Error> {
+        let is_exempt = is_of_sql(binding) || options.applies_sql_rules || options.is_verbatim;
+        let Some(rules) = self.rules.as_ref().filter(|_| !is_exempt && cx.version >= ClusterVersion::V25)
+        else {
+            return Ok(());
+        };
+        let before = before.filter(|row| row.is_live(cx.time)).map(|row| &row.row);
+        let after =
+            after.map(|body| RowRef::new(&self.schema, self.version, operation.key, body)).transpose()?;
+        rules.admit(&self.schema, operation, (before, after.as_ref()), options.skips_triggers)
     }
 
     #[inline]

@@ -21,7 +21,7 @@ use twofold_apinode::{
         Scope, Statement, TransactionToken,
     },
 };
-use twofold_apinode_server::{access::Access, auth::Authenticator, memcached, sql};
+use twofold_apinode_server::{access::Access, auth::Authenticator, memcached, sql, triggers::Triggers};
 use twofold_client::handle::{HandedOut, Handle, SharedTables, Submission, Tables};
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
@@ -65,8 +65,8 @@ pub fn access(handle: &Handle) -> Access {
 
 /// Serves memcached's protocol in a thread of this place.
 pub async fn serve(server: Arc<memcached::Server>, place: usize, listener: TcpListener, handle: Handle) {
-    let access = access(&handle);
-    server.serve(place, listener, handle, access).await;
+    let (access, triggers) = (access(&handle), Triggers::new(sql_server(10), handle.clone()));
+    server.serve(place, listener, handle, access, triggers).await;
 }
 
 /// Few, so that a scan has more than one row in a partition.

@@ -267,7 +267,7 @@ impl RebuildHost for Host<'_> {
                 Request::Independent { .. } | Request::Transaction { .. }
                     if handle.tables().has_generated_columns(self.shadow.id) =>
                 {
-                    let locking = Locking { maintains_generated: true, ..Locking::default() };
+                    let locking = Locking { applies_sql_rules: true, ..Locking::default() };
                     handle.within(Scope::Locking(locking)).submit(request).await
                 }
                 _ => handle.submit(request).await,

@@ -5,13 +5,17 @@ mod control;
 pub(super) mod metadata_locks;
 mod open;
 mod routine;
+mod row_session;
+mod row_write;
 mod send;
 mod serializable;
 pub(super) mod snapshot;
 
 use twofold_cluster_client::request::{Begin, Durability, Failure};
+use twofold_proto::ids::TableId;
 
 pub(super) use self::open::{Open, Savepoint};
+pub use self::{row_session::RowSession, row_write::NewRows};
 use super::handle::Handle;
 use crate::{
     exec::{self, Locked},
@@ -29,6 +33,8 @@ pub(crate) struct TransactionState {
     pub statement_level: Option<Isolation>,
     /// How many scans of the latest rows the session's transactions have begun. It wraps around.
     scans: u32,
+    /// While a row operation runs as a statement: its table, and the key of the last row that was put there. A trigger can change that.
+    last_put: Option<(TableId, Vec<u8>)>,
     /// See [`Runner::revisit_own_writes`](super::Runner::revisit_own_writes).
     #[cfg(feature = "mutations")]
     revisits_writes: bool,

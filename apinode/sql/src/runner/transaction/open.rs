@@ -9,11 +9,12 @@ use std::{
 
 use twofold_cluster_client::request::{
     Answer, Begin, Durability, End, Failure, Isolation, Operations, Request, Results, Statement,
+    TransactionToken,
 };
 use twofold_expr::program::routine::{Ending, Outcome};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::{TableId, ViewNumber},
+    ids::{Epoch, TableId, ViewNumber},
     message::{Optimistic, TransactionState},
     metadata_lock::{Binding, MetadataRequest},
     operation::{LockMode, Operation},
@@ -100,7 +101,16 @@ pub(crate) struct Open {
     sent: (Time, ViewNumber),
     /// When its commit is answered.
     pub(super) durability: Option<Durability>,
-    deadline: Option<Time>,
+    pub(super) deadline: Option<Time>,
+    pub(super) receipt: Receipt,
+}
+
+/// What the latest answer has said about a transaction; see [`Answer::Statement`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Receipt {
+    pub epoch: Epoch,
+    pub token: Option<TransactionToken>,
+    pub timestamp: u64,
 }
 
 /// What clients are told when their transaction is gone. By some errors they would try the statement alone again, and go on without all that
@@ -173,6 +183,7 @@ impl Open {
             sent: (handle.now(), handle.view_number()),
             durability,
             deadline,
+            receipt: Receipt::default(),
         }
     }
 
@@ -671,7 +682,8 @@ impl Open {
         let ended = if begins { ended } else { ended_midway };
         self.heard = handle.now();
         match answer {
-            Answer::Statement { state, results, .. } => {
+            Answer::Statement { state, epoch, token, timestamp, results } => {
+                self.receipt = Receipt { epoch, token, timestamp };
                 self.now(state);
                 if !self.has_ended() {
                     self.check_scans(handle)?;

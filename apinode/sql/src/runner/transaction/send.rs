@@ -42,6 +42,14 @@ impl Runner {
             Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
         };
         let when_locked = if purpose.is_trial { WhenLocked::Fail } else { when_locked };
+        if let Some((table, key)) = &mut self.transaction.last_put
+            && let Some(put) = operations.iter().rfind(|operation| {
+                operation.table == *table
+                    && matches!(operation.kind, OperationKind::Insert | OperationKind::Write)
+            })
+        {
+            key.clone_from(&put.key);
+        }
         if end == Some(End::Commit)
             && self.suits_blind_transaction(operations)
             && let Some(results) = Box::pin(self.commit_blind(operations)).await?
