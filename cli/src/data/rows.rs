@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use tonic::Code;
 use twofold_grpc::v1::{
-    self as pb, ExecuteRequest, Operation, ScanRequest, TableDefinition, Value, operation::Kind,
+    self as pb, ColumnDefinition, ExecuteRequest, Operation, ScanRequest, TableDefinition, Value,
+    operation::Kind,
 };
 
 use twofold_proto::error::counted;
@@ -23,7 +24,7 @@ fn key(table: &TableDefinition, typed: &[String]) -> Result<Vec<Value>, Failure>
             "the primary key of table {name} is ({columns}), but you specified {count}"
         )));
     }
-    columns.iter().zip(typed).map(|(column, text)| values::value(table, column, text)).collect()
+    columns.iter().zip(typed).map(|(column, text)| values::value(table, column, text, false)).collect()
 }
 
 /// What an operation did; none if it needs a row and there is none.
@@ -39,6 +40,18 @@ async fn execute(client: &mut Client, table: &str, kind: Kind) -> Result<Option<
     result.map(Some).ok_or_else(|| Failure("the API node returned no result".into()))
 }
 
+fn print_row<'r>(row: impl Iterator<Item = (&'r ColumnDefinition, &'r Value)>, json: bool, separator: &str) {
+    let row: Vec<_> = row.map(|(column, value)| (&*column.name, values::decoded(column, value))).collect();
+    let columns = row.iter().map(|(name, value)| (*name, value, values::shown(value)));
+    match json {
+        true => print!("{}", values::object(columns)),
+        false => {
+            let shown: Vec<String> = columns.map(|(name, _, value)| format!("{name}={value}")).collect();
+            println!("{}", shown.join(separator));
+        }
+    }
+}
+
 pub(super) async fn get(
     client: &mut Client,
     name: &str,
@@ -50,14 +63,9 @@ pub(super) async fn get(
     let result = execute(client, name, Kind::Read(read)).await?.filter(|result| result.existed);
     let Some(row) = result.and_then(|result| result.row) else { return Ok(false) };
     let missing = Value::default();
-    let columns = table.columns.iter().map(|column| {
-        let value = row.columns.get(&column.name).unwrap_or(&missing);
-        (&*column.name, value, values::shown(value))
-    });
-    match json {
-        true => print!("{}", values::object(columns)),
-        false => columns.for_each(|(name, _, value)| println!("{name}={value}")),
-    }
+    let values =
+        table.columns.iter().map(|column| (column, row.columns.get(&column.name).unwrap_or(&missing)));
+    print_row(values, json, "\n");
     Ok(true)
 }
 
@@ -68,7 +76,7 @@ pub(super) async fn set(client: &mut Client, name: &str, columns: &[String]) -> 
         let Some((column, typed)) = text.split_once('=') else {
             return Err(Failure(format!("'{text}': expected COLUMN=VALUE")));
         };
-        if row.insert(column.to_string(), values::value(&table, column, typed)?).is_some() {
+        if row.insert(column.to_string(), values::value(&table, column, typed, true)?).is_some() {
             return Err(Failure(format!("column {column} is specified more than once")));
         }
     }
@@ -83,23 +91,12 @@ pub(super) async fn delete(client: &mut Client, name: &str, typed: &[String]) ->
 }
 
 pub(super) async fn scan(client: &mut Client, table: String, limit: u64, json: bool) -> Result<(), Failure> {
-    let request = ScanRequest { table, limit, ..ScanRequest::default() };
+    let columns = describe(client, &table).await?.columns;
+    let names = Some(pb::Columns { names: columns.iter().map(|column| column.name.clone()).collect() });
+    let request = ScanRequest { table, limit, columns: names, ..ScanRequest::default() };
     let mut answers = client.scan(request).await?.into_inner();
-    let mut names = Vec::new();
     while let Some(answer) = answers.message().await? {
-        if !answer.columns.is_empty() {
-            names = answer.columns;
-        }
-        for row in answer.rows {
-            let columns = names.iter().zip(&row.values);
-            let columns = columns.map(|(name, value)| (&**name, value, values::shown(value)));
-            if json {
-                print!("{}", values::object(columns));
-                continue;
-            }
-            let shown: Vec<String> = columns.map(|(name, _, value)| format!("{name}={value}")).collect();
-            println!("{}", shown.join(" "));
-        }
+        answer.rows.iter().for_each(|row| print_row(columns.iter().zip(&row.values), json, " "));
     }
     Ok(())
 }

@@ -1,6 +1,17 @@
 //! Values and columns as people type and read them.
 
+use twofold_expr::{
+    budget::Kept,
+    expression::{Context, store::stored_value},
+    temporal::DAY,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_grpc::v1::{ColumnDefinition, ColumnType, TableDefinition, Value, value::Kind};
+use twofold_proto::{
+    catalog::{ColumnDef, DeclaredType},
+    value::ValueRef,
+};
 
 use crate::client::Failure;
 
@@ -29,6 +40,9 @@ fn has_length(kind: ColumnType) -> bool {
 
 /// A column's type with its length.
 pub fn type_name(column: &ColumnDefinition) -> String {
+    if is_encoded(declared(column).1) && !column.sql_type.is_empty() {
+        return column.sql_type.clone();
+    }
     let kind = column.r#type();
     let name = TYPES.iter().find(|(_, other)| *other == kind).map_or("unknown", |(name, _)| name);
     match has_length(kind) {
@@ -71,8 +85,31 @@ pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
     })
 }
 
-/// The value of a column from what was typed. The server says what does not fit into the column.
-pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value, Failure> {
+/// A column of a described table, with its type in SQL.
+fn declared(column: &ColumnDefinition) -> (ColumnDef, SqlType) {
+    use twofold_proto::schema::ColumnType as Stored;
+    let stored = match column.r#type() {
+        ColumnType::Date => Stored::Date,
+        ColumnType::Datetime => Stored::DateTime,
+        ColumnType::Timestamp => Stored::Timestamp,
+        ColumnType::Binary => Stored::Binary { max_bytes: column.max_length },
+        // The others matter only for DECIMAL and TIME.
+        _ => Stored::I64,
+    };
+    let declared_type = DeclaredType::named(&column.sql_type);
+    let column = ColumnDef { declared_type, ..ColumnDef::new(&column.name, stored) };
+    let sql_type = SqlType::of(&column);
+    (column, sql_type)
+}
+
+/// Whether the values of a type are stored as other numbers or bytes than SQL shows.
+fn is_encoded(sql_type: SqlType) -> bool {
+    matches!(sql_type, SqlType::Decimal { .. }) || sql_type.is_date_or_time()
+}
+
+/// The value of a column from its text in SQL, with times in UTC. Unless it `may_round`, it must fit the column exactly. The server
+/// reports what else does not fit.
+pub fn value(table: &TableDefinition, column: &str, text: &str, may_round: bool) -> Result<Value, Failure> {
     let wrong = |what: &str| Failure(format!("column {column}: '{text}' is not a valid {what}"));
     let Some(definition) = table.columns.iter().find(|definition| definition.name == column) else {
         let names: Vec<&str> = table.columns.iter().map(|definition| definition.name.as_str()).collect();
@@ -85,8 +122,23 @@ pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value,
     if definition.nullable && text == "NULL" {
         return Ok(Value { kind: Some(Kind::NullValue(true)) });
     }
+    let (declared, sql_type) = declared(definition);
     let kind = match definition.r#type() {
-        ColumnType::Bool => Kind::BoolValue(text.parse().map_err(|_| wrong("boolean (true or false)"))?),
+        _ if is_encoded(sql_type) => match encoded(&declared, sql_type, text, may_round) {
+            Some(ValueRef::Int(number)) => Kind::IntValue(number),
+            Some(ValueRef::Binary(bytes)) => Kind::BytesValue(bytes.into_owned().into()),
+            _ => return Err(wrong(&sql_type.to_string())),
+        },
+        ColumnType::Bool => Kind::BoolValue(match text {
+            "1" | "true" => true,
+            "0" | "false" => false,
+            _ => return Err(wrong("boolean (true or false)")),
+        }),
+        _ if sql_type == SqlType::Bool
+            && let Ok(truth) = text.parse::<bool>() =>
+        {
+            Kind::IntValue(truth.into())
+        }
         ColumnType::Uint8 | ColumnType::Uint16 | ColumnType::Uint32 | ColumnType::Uint64 => {
             Kind::UintValue(text.parse().map_err(|_| wrong("unsigned integer"))?)
         }
@@ -95,10 +147,42 @@ pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value,
         }
         ColumnType::Text => Kind::TextValue(text.into()),
         ColumnType::Binary => Kind::BytesValue(text.as_bytes().to_vec().into()),
-        // Days and microseconds are numbers too.
         _ => Kind::IntValue(text.parse().map_err(|_| wrong("integer"))?),
     };
     Ok(Value { kind: Some(kind) })
+}
+
+/// The stored form of a decimal, date or time.
+fn encoded(column: &ColumnDef, sql_type: SqlType, text: &str, may_round: bool) -> Option<ValueRef<'static>> {
+    let store =
+        |sql_type| stored_value(&text.into(), column, sql_type, 1, &Context::new(&[], Kept::default())).ok();
+    let stored = store(sql_type)?;
+    let is_exact = match (sql_type, &stored) {
+        (SqlType::Decimal { scale, .. }, _) => {
+            Datum::parse_exact(text)?.to_stored_decimal(column.column_type, scale).is_some()
+        }
+        (SqlType::Date, &ValueRef::Int(days)) => store(SqlType::DateTime(6))? == ValueRef::Int(days * DAY),
+        (SqlType::Time(_), _) => store(SqlType::Time(6))? == stored,
+        _ => store(SqlType::DateTime(6))? == stored,
+    };
+    (may_round || is_exact).then_some(stored)
+}
+
+/// The value of a row operation as SQL returns it.
+pub fn decoded(column: &ColumnDefinition, value: &Value) -> Value {
+    let (declared, sql_type) = declared(column);
+    let stored = match &value.kind {
+        Some(Kind::IntValue(number)) if is_encoded(sql_type) => ValueRef::Int(*number),
+        Some(Kind::BytesValue(bytes)) if is_encoded(sql_type) => ValueRef::from(&bytes[..]),
+        // As an `f64`, 0.1 would gain nine digits.
+        Some(Kind::FloatValue(number)) if column.r#type() == ColumnType::Float32 => {
+            let shortest = (*number as f32).to_string().parse().unwrap_or(*number);
+            return Value { kind: Some(Kind::FloatValue(shortest)) };
+        }
+        _ => return value.clone(),
+    };
+    let text = Datum::from_column(stored, declared.column_type, sql_type).render(sql_type);
+    Value { kind: Some(Kind::TextValue(text)) }
 }
 
 /// A value as people read it.
@@ -186,24 +270,28 @@ mod tests {
             ("data", "abc"),
             ("rate", "0.5"),
             ("on", "true"),
-            ("day", "-3"),
+            ("day", "1969-12-29"),
         ] {
-            assert_eq!(shown(&value(&table, column, text).unwrap()), text);
+            let definition = table.columns.iter().find(|definition| definition.name == column).unwrap();
+            assert_eq!(shown(&decoded(definition, &value(&table, column, text, false).unwrap())), text);
         }
-        assert_eq!(value(&table, "name", "NULL").unwrap().kind, Some(Kind::NullValue(true)));
+        assert_eq!(value(&table, "name", "NULL", false).unwrap().kind, Some(Kind::NullValue(true)));
         assert_eq!(shown(&Value { kind: Some(Kind::BytesValue(vec![0xff, b'a'].into())) }), "\\xffa");
     }
 
     #[test]
     fn values_that_do_not_fit_are_refused_in_words() {
         let table = table();
-        assert_eq!(refused(value(&table, "id", "-1")), "column id: '-1' is not a valid unsigned integer");
         assert_eq!(
-            refused(value(&table, "on", "yes")),
+            refused(value(&table, "id", "-1", false)),
+            "column id: '-1' is not a valid unsigned integer"
+        );
+        assert_eq!(
+            refused(value(&table, "on", "yes", false)),
             "column on: 'yes' is not a valid boolean (true or false)"
         );
         assert_eq!(
-            refused(value(&table, "idd", "1")),
+            refused(value(&table, "idd", "1", false)),
             "table t has no column idd; its columns are id, name, data, rate, on, day"
         );
     }

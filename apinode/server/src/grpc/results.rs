@@ -177,5 +177,6 @@ fn column(column: &ColumnDef) -> pb::ColumnDefinition {
             Collator::BINARY => String::new(),
             other => collator::name(other).into(),
         },
+        sql_type: column.declared_type.to_string(),
     }
 }
