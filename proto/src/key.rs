@@ -363,20 +363,18 @@ fn decode_bytes<'a>(column: &ColumnDef, bytes: Cow<'a, [u8]>) -> Result<ValueRef
 }
 
 fn decode_fixed<'a>(column_type: ColumnType, bytes: &[u8]) -> Result<ValueRef<'a>, Malformed> {
-    let mut little_endian = [0; 8];
-    let little_endian = &mut little_endian[..bytes.len()];
-    little_endian.copy_from_slice(bytes);
-    little_endian.reverse();
-    let top = bytes.len() - 1;
-    match column_type.family() {
-        Family::Int => little_endian[top] ^= 0x80,
-        Family::F32 | Family::F64 if little_endian[top] & 0x80 == 0 => {
-            little_endian.iter_mut().for_each(|byte| *byte = !*byte);
-        }
-        Family::F32 | Family::F64 => little_endian[top] ^= 0x80,
-        _ => {}
-    }
-    column_type.read_fixed(little_endian)
+    let stored = match *bytes {
+        [a, b, c, d] => u32::from_be_bytes([a, b, c, d]).into(),
+        [a, b, c, d, e, f, g, h] => u64::from_be_bytes([a, b, c, d, e, f, g, h]),
+        _ => bytes.iter().fold(0, |number, &byte| number << 8 | u64::from(byte)),
+    };
+    let sign = 1 << (8 * bytes.len() - 1);
+    let bits = match column_type.family() {
+        Family::F32 | Family::F64 if stored & sign == 0 => !stored,
+        Family::Int | Family::F32 | Family::F64 => stored ^ sign,
+        _ => stored,
+    };
+    column_type.read_fixed(&bits.to_le_bytes()[..bytes.len()])
 }
 
 /// Bytes of the escaped value that `bytes` begins with, its end mark included.

@@ -439,8 +439,8 @@ pub fn encode_row(schema: &Schema, values: &[ValueRef<'_>]) -> Result<(Vec<u8>, 
         ValueRef::Binary(bytes) => bytes.len() + size_of::<u32>(),
         _ => size_of::<u64>(),
     };
-    let (mut key, mut body) =
-        (Vec::with_capacity(size_of::<u64>()), Vec::with_capacity(values.iter().map(estimate).sum()));
+    let mut key = Vec::with_capacity(schema.primary_key.len() * size_of::<u64>());
+    let mut body = Vec::with_capacity(values.iter().map(estimate).sum());
     encode_body(schema, values, &mut body)?;
     let columns = schema.primary_key.iter();
     let key_values: Vec<ValueRef<'_>> = columns.map(|&index| values[usize::from(index)].borrowed()).collect();

@@ -378,7 +378,7 @@ impl Store {
     }
 
     /// The row of a key. In a disk table it can be a stub.
-    #[inline]
+    #[inline(always)]
     pub fn row(&self, table: TableId, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'_>> {
         self.depend_on_key(tag, self.find(Place { table, partition, tag }, key).map(|id| self.arena.row(id)))
     }

@@ -265,7 +265,8 @@ impl<R: Record> TypedTable<R> {
     }
 
     fn of_row(&self, kind: OperationKind, record: &R) -> Operation {
-        let (mut key, mut body) = (Vec::new(), Vec::new());
+        let mut key = Vec::with_capacity(self.schema().primary_key.len() * size_of::<u64>());
+        let mut body = Vec::with_capacity(assemble::TYPICAL_OPERATION_BYTES);
         let assembly = self
             .encode(record, &mut key, &mut body)
             .and_then(|()| Assembly::unhashed(kind, &self.table.0, key));

@@ -68,7 +68,13 @@ impl TableDurability {
     pub fn of_operations(&mut self, catalog: &Definitions, operations: &[u8]) -> Durability {
         let mut reader = Reader::new(operations, "operations");
         let mut all = std::iter::from_fn(|| OperationRef::parse_large(&mut reader).ok());
-        match all.any(|operation| self.of(catalog, operation.table, operation.writes()).is_disk()) {
+        let mut previous = None;
+        let is_durable = |operation: OperationRef<'_>| {
+            let (table, writes) = (operation.table, operation.writes());
+            previous.replace((table, writes)) != Some((table, writes))
+                && self.of(catalog, table, writes).is_disk()
+        };
+        match all.any(is_durable) {
             true => Durability::Disk,
             false => Durability::Memory,
         }

@@ -253,7 +253,10 @@ impl Client {
         call.stage = Stage::Sent(id);
         let kind = call.work.kind();
         if address.snapshot.is_none() {
-            link.send_locking(kind, call.within.lock_options(), |out| call.encode(slot, out));
+            match call.within {
+                Within::Locking(options) => link.send_locking(kind, options, |out| call.encode(slot, out)),
+                _ => link.send(kind as u8, 0, |out| call.encode(slot, out)),
+            }
             if commits && call.durability == Durability::Disk && self.cluster_version >= ClusterVersion::V25 {
                 link.note_durable_commit();
             }
