@@ -30,6 +30,7 @@ pub mod redis;
 mod rewrite;
 #[doc(hidden)]
 pub mod role;
+mod row_expiry;
 #[doc(hidden)]
 pub mod runner;
 pub mod session;

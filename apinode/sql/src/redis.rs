@@ -68,6 +68,9 @@ const RELATIONS: &[Relation] = &[
     },
 ];
 
+/// Stands for the rows of a table itself, followed by their [expiry times](crate::row_expiry).
+pub(crate) const WITH_EXPIRY: &Relation = &Relation { name: "expiry times", kind: None, fields: &[EXPIRY] };
+
 impl Relation {
     pub fn named(name: &str) -> Option<&'static Relation> {
         RELATIONS.iter().find(|relation| relation.name == name)
@@ -126,6 +129,13 @@ pub struct RedisSource {
     pub(crate) databases: Vec<Database>,
     /// The locking clause, which applies to head rows.
     pub(crate) locking: (LockMode, WhenLocked),
+}
+
+impl RedisSource {
+    /// The table of [`WITH_EXPIRY`].
+    pub(crate) fn whole_table(&self) -> Option<&BoundTable> {
+        (self.relation == WITH_EXPIRY).then(|| &self.databases[0].heads)
+    }
 }
 
 /// The work of a plan node that turns the keys of one database into rows of a relation.

@@ -1,6 +1,7 @@
 """SQL reads what Redis commands have written."""
 
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -33,6 +34,12 @@ sql = session()
 
 def error(text, query=sql):
     return raises(pymysql.MySQLError, lambda: query(text)).args[0]
+
+
+def test_a_new_cluster_lists_the_database_that_mysqldump_needs():
+    query = session()
+    query("SET information_schema_stats_expiry = 0")
+    assert ("mysql",) in query("SHOW DATABASES")
 
 
 def test_an_unused_frontend_creates_no_tables():
@@ -156,8 +163,17 @@ def test_a_damaged_key_is_an_error():
     assert first.delete("damaged") == 1
 
 
+def memcached(command):
+    with socket.create_connection(("127.0.0.1", int(os.environ["MEMCACHED_PORT"]))) as connection:
+        connection.sendall(command + b"\r\n")
+        return connection.makefile("rb").readline().split()
+
+
 def test_a_dump_of_all_databases_reloads():
     server = ["--no-defaults", "--host=127.0.0.1", f"--port={SQL_PORT}", "--user=root"]
+    assert first.set("session", "s", pxat=EXPIRY) and second.pexpireat("zset", EXPIRY + 1)
+    assert memcached(b"ms item 1 T100000\r\nv") == [b"HD"]
+    keys = sorted(sql("SELECT * FROM redis.keys"))
     dump = subprocess.check_output(["mariadb-dump", *server, "--all-databases"])
     first.flushall()
     assert sql("SELECT * FROM redis.keys") == []
@@ -165,6 +181,12 @@ def test_a_dump_of_all_databases_reloads():
     assert sql("SELECT position, value FROM redis.lists WHERE db = 3 ORDER BY 1") == list(enumerate(MEMBERS))
     assert second.zrange("zset", 0, -1) == MEMBERS
     assert first.get(BINARY) == BINARY
+    assert (first.pexpiretime("session"), second.pexpiretime("zset")) == (EXPIRY, EXPIRY + 1)
+    assert sorted(sql("SELECT * FROM redis.keys")) == keys
+    assert int(memcached(b"mg item t")[1][1:]) > 0
+    sql("INSERT IGNORE INTO twofold.memcached (`key`, value, _expiry_ms) VALUES ('item', '', 1), ('new', '', %s)", EXPIRY)
+    assert sql("SELECT `key`, _expiry_ms = %s FROM twofold.memcached ORDER BY 1", EXPIRY) == [(b"item", 0), (b"new", 1)]
+    assert error("INSERT INTO twofold.memcached (`key`, value, _expiry_ms) VALUES ('other', '', 'soon')") == 1264
 
 
 run(sys.modules[__name__])

@@ -23,6 +23,8 @@ pub struct Extras {
     pub releases: bool,
     /// Whether INSERT … ON DUPLICATE KEY UPDATE has IGNORE.
     pub(crate) ignores: bool,
+    /// Whether the last value in each row of an INSERT is the row's [expiry time](crate::row_expiry).
+    pub(crate) sets_expiry: bool,
     /// Whether it only evaluates expressions: SET, DO, the arguments of CALL, or a condition or value in a stored program.
     pub(crate) is_evaluation: bool,
     /// Whether its subqueries read as with FOR SHARE.

@@ -45,6 +45,7 @@ use crate::{
         statement::Query,
         tally::{Effect, RowId, Tally},
     },
+    row_expiry,
     value::Datum,
     wire::result::Done,
 };
@@ -61,7 +62,7 @@ const ATTEMPTS_MAX: u32 = 12;
 const PROBES_MAX: u32 = 12;
 
 /// The values that a statement gives for a row; `None` is the column's default. After those of the listed columns come the
-/// columns of a SELECT's sources that ON DUPLICATE KEY UPDATE reads.
+/// columns of a SELECT's sources that ON DUPLICATE KEY UPDATE reads, or else the row's expiry time.
 type Given = Vec<Option<Datum>>;
 
 /// The rows of a statement. They are all computed first: an attempt may be repeated, and a SELECT must not see the new rows.
@@ -267,7 +268,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
         let (insert, mut number) = (self.insert, 0);
         for given in source.listed.iter().map(Cow::Borrowed).chain(insert.more.iter().map(Cow::Owned)) {
             number += 1;
-            if number > source.listed.len() && given.len() != insert.columns.len() {
+            if number > source.listed.len()
+                && given.len() != insert.columns.len() + usize::from(self.env.extras.sets_expiry)
+            {
                 return Err(value_count(number));
             }
             self.add(&given, number).await?;
@@ -335,9 +338,14 @@ impl<'i, 'c> Inserter<'i, 'c> {
             return Ok(());
         }
         let row = NewRow { values: &values, carried, id, key_is_generated, number };
-        if !self.reads_conflicts()
-            && let Some(operation) = self.blind_write(&row)?
-        {
+        let expiry = match carried {
+            [Some(value)] if self.env.extras.sets_expiry => row_expiry::from_value(value, number)?,
+            _ => None,
+        };
+        // The blind write of INSERT IGNORE would give its expiry time to an existing row.
+        let must_read = self.reads_conflicts() || expiry.is_some() && insert.conflict == Conflict::Ignore;
+        if !must_read && let Some(mut operation) = self.blind_write(&row)? {
+            operation.expiry = expiry;
             self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
             self.pending.push(operation);
             self.pending_ids.push(id);
@@ -358,6 +366,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 self.read_and_write(&row).await?
             }
         };
+        if expiry.is_some() && matches!(effect, Effect::Inserted(_)) {
+            let mut write = [put(table, OperationKind::Write, &values)?];
+            write[0].expiry = expiry;
+            self.env.in_open(&write).await.map_err(|failure| failed(table, &write, failure))?;
+        }
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
         self.tally.count(id, effect);
         if !table.triggers.is_empty() && matches!(effect, Effect::Inserted(_)) {
@@ -708,14 +721,14 @@ fn evaluate(
     for column in read.iter().map(|&column| usize::from(column)) {
         current[column] = as_stored(column, None)?;
     }
-    let value = |(expr, &column): (&Option<Expr>, &usize)| {
+    let value = |(at, expr): (usize, &Option<Expr>)| {
         let Some(expr) = expr else { return Ok(None) };
         let value = expr.evaluate(&current, context)?;
         kept.more_for(&value)?;
-        if read.contains(&(column as u16)) {
+        if let Some(&column) = insert.columns.get(at).filter(|column| read.contains(&(**column as u16))) {
             current[column] = as_stored(column, Some(&value))?;
         }
         Ok(Some(value))
     };
-    row.iter().zip(&insert.columns).map(value).collect()
+    row.iter().enumerate().map(value).collect()
 }

@@ -23,7 +23,8 @@ use crate::{
     budget::Kept,
     error::{SqlError, codes},
     plan::operators::{Node, Plan, Scan},
-    redis::{Decoding, Field},
+    redis::{Decoding, Field, WITH_EXPIRY},
+    row_expiry,
     value::Datum,
 };
 
@@ -41,6 +42,9 @@ pub(super) fn open<'e>(plan: &'e Plan, keys: Opened<'e>, decoding: &'e Decoding)
     if decoding.fields.is_empty() && !decoding.relation.has_elements() {
         return keys;
     }
+    if decoding.relation == WITH_EXPIRY {
+        return with_expiry(plan, keys, decoding);
+    }
     Opened::new(async move |env, sink| {
         let scan = scan_below(plan);
         let mut decoder = Decoder {
@@ -51,6 +55,37 @@ pub(super) fn open<'e>(plan: &'e Plan, keys: Opened<'e>, decoding: &'e Decoding)
             sink,
         };
         keys.each(env, async |env, batch| decoder.keys(batch.values(), env).await).await
+    })
+}
+
+/// Appends its expiry time to each row. That takes another read, because a scan does not return it.
+fn with_expiry<'e>(plan: &'e Plan, rows: Opened<'e>, decoding: &'e Decoding) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        let scan = scan_below(plan);
+        let mut fetcher = Fetcher { scan, table: &scan.table.schema, columns: &[0], rows: FIRST_ROWS };
+        let mut output = Output::new(plan.columns.len());
+        rows.each(env, async |env, mut batch| {
+            let mut keys = Vec::with_capacity(batch.len());
+            for at in 0..batch.len() {
+                let key = decoding.key.evaluate(batch.row_mut(at), &env.context)?;
+                keys.push(key.as_bytes().unwrap_or_default().to_vec());
+            }
+            let mut at = 0;
+            while at < keys.len() {
+                let (results, _memory) = fetcher.some(keys[at..].iter().cloned(), env).await?;
+                for result in results.iter() {
+                    let (expiry, values) = parse(result?)?;
+                    let row = batch.row_mut(at).iter_mut().map(std::mem::take);
+                    // Without a snapshot, the row can have expired since the scan.
+                    if !values.is_empty() && output.push(row.chain([row_expiry::to_value(expiry)])) {
+                        output.flush(env, sink).await?;
+                    }
+                    at += 1;
+                }
+            }
+            output.flush(env, sink).await
+        })
+        .await
     })
 }
 
@@ -278,8 +313,7 @@ impl<'e> Decoder<'e, '_> {
             Field::Value => std::mem::take(&mut element.value),
             // SQL has no infinity.
             Field::Score => Datum::Double(element.score.clamp(f64::MIN, f64::MAX)),
-            Field::Expiry if key.expiry == 0 => Datum::Null,
-            Field::Expiry => Datum::Int(key.expiry.try_into().unwrap_or(i64::MAX)),
+            Field::Expiry => row_expiry::to_value(key.expiry),
         });
         let is_full = self.output.push([Datum::Binary(key.name.to_vec())].into_iter().chain(fields));
         key.rows += 1;

@@ -223,6 +223,12 @@ impl Parsed {
         label::label(expr, list.and_then(|(_, items)| items.get(index)).map_or("", String::as_str))
     }
 
+    /// Whether the text of an item in one of its select lists contains this name, which is in lower case.
+    pub(crate) fn selects(&self, name: &str) -> bool {
+        let mut items = self.select_lists.iter().flat_map(|(_, items)| items);
+        items.any(|item| item.to_ascii_lowercase().contains(name))
+    }
+
     /// How many placeholders it has.
     pub fn placeholders(&self) -> usize {
         self.placeholders.len()

@@ -10,7 +10,7 @@ use crate::{
     bind::IndexHints,
     error::SqlError,
     expression::{Binary, tree::Expr},
-    redis::{Database, Decoding, RedisSource},
+    redis::{Database, Decoding, Field, RedisSource},
     rewrite::conditions::integer,
     value::Datum,
 };
@@ -43,6 +43,20 @@ impl Lowering<'_> {
         let RedisSource { relation, locking: (lock, when_locked), .. } = *source;
         let Lowered { plan, output, .. } =
             self.table(&database.heads, lock, when_locked, IndexHints::default())?;
+        if source.whole_table().is_some() {
+            let (expiry, stored) = (self.new_column()?, plan.columns[..output.len()].to_vec());
+            let fields = vec![(expiry, Field::Expiry)];
+            let decoding = Box::new(Decoding {
+                relation,
+                pages: database.pages.clone(),
+                key: output[0].clone(),
+                fields,
+            });
+            return Ok((
+                Node::Redis { input: Box::new(plan), decoding }.into(),
+                [stored, vec![expiry]].concat(),
+            ));
+        }
         let (db, key, ids) = (self.new_column()?, plan.columns[0], self.new_columns(relation.fields.len())?);
         let input =
             Box::new(plan.filtered(Vec::from_iter(relation.kind.map(|kind| has_type(&output[1], kind)))));

@@ -249,7 +249,11 @@ impl Source {
 
     /// Whether a column is the hidden key of a table without a primary key.
     pub fn is_hidden(&self, column: usize) -> bool {
-        self.table().is_some_and(|table| !table.is_visible(column))
+        let table = match &self.rows {
+            Rows::Made(Made { what: What::Redis(source), .. }) => source.whole_table(),
+            _ => self.table(),
+        };
+        table.is_some_and(|table| column == table.columns.len() || !table.is_visible(column))
     }
 
     /// The type of a column.
@@ -302,7 +306,9 @@ impl Source {
             _ if let Some(view) = &self.view => &view.database,
             Rows::Table(table) => &table.name.database,
             Rows::Made(Made { what: What::System(table), .. }) => table.database(),
-            Rows::Made(Made { what: What::Redis(_), .. }) => DATABASE,
+            Rows::Made(Made { what: What::Redis(source), .. }) => {
+                source.whole_table().map_or(DATABASE, |table| &table.name.database)
+            }
             Rows::Made(_) => "",
         }
     }
@@ -518,7 +524,7 @@ impl Binder<'_> {
                     let is_grant_table = name.database == "mysql";
                     let rows = match self.view(&name)? {
                         Some(made) => Rows::Made(made),
-                        None => Rows::Table(self.table_of(name, alias)?),
+                        None => self.table_rows(self.table_of(name, alias)?)?,
                     };
                     let mut source = Source::new(shown, offset, rows);
                     // The names of accounts are case-sensitive in MySQL too.

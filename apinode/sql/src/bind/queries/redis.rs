@@ -6,11 +6,14 @@ use twofold_redis::layout::{DATABASES, check_tables, heads_name, pages_name};
 use crate::{
     bind::{
         Binder, TableName,
+        queries::from::Rows,
         tree::{BoundTable, Made, What},
     },
     error::SqlError,
     privilege::{Privilege, Privileges},
-    redis::{DATABASE, Database, PREFIX, RedisSource, Relation},
+    redis::{DATABASE, Database, PREFIX, RedisSource, Relation, WITH_EXPIRY},
+    row_expiry,
+    types::SqlType,
 };
 
 impl Binder<'_> {
@@ -34,6 +37,22 @@ impl Binder<'_> {
         }
         let source = RedisSource { relation, databases, locking: (LockMode::None, WhenLocked::Wait) };
         Ok(Some(Made { columns: relation.columns(), what: What::Redis(source) }))
+    }
+
+    /// The rows of a table, with the [column of their expiry times](row_expiry) if it has one and the statement selects it.
+    pub(super) fn table_rows(&self, table: BoundTable) -> Result<Rows, SqlError> {
+        if !row_expiry::is_shown(table.schema.def()) || !self.parsed.selects(row_expiry::COLUMN) {
+            return Ok(Rows::Table(table));
+        }
+        // Privileges on single columns are checked only for plain tables.
+        self.require(Privilege::Select, &table.name)?;
+        let stored =
+            (0..table.columns.len()).map(|at| (table.column_name(at).to_owned(), table.sql_type(at)));
+        let columns = stored.chain([(row_expiry::COLUMN.into(), SqlType::BIGINT)]).collect();
+        let databases = vec![Database { number: 0, pages: table.schema.clone(), heads: table }];
+        let source =
+            RedisSource { relation: WITH_EXPIRY, databases, locking: (LockMode::None, WhenLocked::Wait) };
+        Ok(Rows::Made(Made { columns, what: What::Redis(source) }))
     }
 
     /// The privileges on one of the Redis views that follow from SELECT on a Redis database.

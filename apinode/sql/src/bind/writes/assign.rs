@@ -99,8 +99,9 @@ impl Binder<'_> {
                 self.convert_assignments(&update.table, &mut update.assignments, false)
             }
             Statement::Insert(insert) => {
+                let types = insert.columns.iter().map(|column| insert.table.sql_type(*column));
                 let types: Vec<SqlType> =
-                    insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
+                    types.chain(self.extras.borrow().sets_expiry.then_some(SqlType::BIGINT)).collect();
                 let frame = Frame { given: std::mem::take(&mut insert.given).into(), ..Frame::default() };
                 self.convert_new_rows(&insert.table, &mut insert.source, &types, &frame);
                 insert.given = frame.given.take();

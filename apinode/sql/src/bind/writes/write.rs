@@ -18,6 +18,7 @@ use crate::{
     expression::{Conversion, tree::Expr},
     parse::rows::PlainRows,
     privilege::{Privilege, Privileges},
+    row_expiry,
     types::SqlType,
 };
 
@@ -188,6 +189,17 @@ impl Binder<'_> {
         let frame = Frame::default();
         let from = From::of_table(table.clone());
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
+        let is_expiry = |name: &ast::ObjectName| {
+            matches!(crate::bind::identifiers(name).as_deref(), Ok([name]) if name.eq_ignore_ascii_case(row_expiry::COLUMN))
+                && column(&names, name).is_err()
+        };
+        let sets_expiry = columns.len() > 1 && columns.last().is_some_and(is_expiry);
+        let columns = &columns[..columns.len() - usize::from(sets_expiry)];
+        refuse([(
+            sets_expiry && (self.parsed.locals.is_some() || on.is_some()),
+            "_expiry_ms in a stored program, or with ON DUPLICATE KEY UPDATE",
+        )])?;
+        self.extras.borrow_mut().sets_expiry = sets_expiry;
         let (columns, mut source) = if assignments.is_empty() {
             let named: Result<Vec<usize>, SqlError> =
                 columns.iter().map(|name| column(&names, name)).collect();
@@ -212,11 +224,13 @@ impl Binder<'_> {
                 return Err(SqlError::new(codes::COLUMN_TWICE, format!("Column '{name}' specified twice")));
             }
         }
-        let count =
-            |row: usize, found: usize, nothing_said: bool| match found == columns.len() || nothing_said {
-                true => Ok(()),
-                false => Err(value_count(row)),
-            };
+        let count = |row: usize, found: usize, nothing_said: bool| match found
+            == columns.len() + usize::from(sets_expiry)
+            || nothing_said
+        {
+            true => Ok(()),
+            false => Err(value_count(row)),
+        };
         match &source {
             NewRows::Rows(rows) => {
                 refuse([(

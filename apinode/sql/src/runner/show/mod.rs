@@ -5,7 +5,7 @@ pub(super) mod sizes;
 mod status;
 mod system;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_proto::{catalog::TableDef, collation::Collator, schema::Schema};
 
@@ -131,11 +131,17 @@ impl Runner {
                 rows
             }
             Show::Databases(pattern) => {
-                let lists_all = self.session.lists_system_database();
-                let is_listed =
-                    |name: &String| is_named(name, pattern) && (lists_all || name != SYSTEM_DATABASE);
-                let names = self.databases().await?.into_iter().map(|(name, _)| name);
-                names.filter(is_listed).map(|name| vec![Datum::Text(name)]).collect()
+                let mut names: BTreeSet<String> =
+                    self.databases().await?.into_iter().map(|(name, _)| name).collect();
+                match self.session.lists_system_database() {
+                    true => names.insert(SYSTEM_DATABASE.into()),
+                    false => names.remove(SYSTEM_DATABASE),
+                };
+                names
+                    .into_iter()
+                    .filter(|name| is_named(name, pattern))
+                    .map(|name| vec![Datum::Text(name)])
+                    .collect()
             }
             Show::Tables(database, ..)
                 if database == SYSTEM_DATABASE && self.session.lists_system_database() =>

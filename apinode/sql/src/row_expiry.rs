@@ -1,0 +1,56 @@
+//! The column through which dumps and exports carry the expiry times of Redis keys and memcached items.
+//!
+//! No table stores it. It is listed as an invisible column, which makes dump programs name it in their SELECT and INSERT statements.
+
+use twofold_proto::{
+    catalog::{ColumnDef, Purpose, TableDef},
+    schema::ColumnType,
+    time::ClusterTime,
+};
+
+use crate::{
+    error::{SqlError, codes},
+    value::Datum,
+};
+
+/// Its values are Unix times in milliseconds, or NULL for a row that does not expire.
+pub const COLUMN: &str = "_expiry_ms";
+
+/// Whether queries of this table can select the column. An INSERT can set it in any table, so a dump loads under another name too.
+pub fn is_shown(table: &TableDef) -> bool {
+    (matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal) || table.name == "memcached")
+        && table.primary_key == [0]
+        && matches!(table.column(0u16).column_type, ColumnType::Binary { .. })
+        && table.column_index(COLUMN).is_none()
+}
+
+/// The table as SHOW COLUMNS describes it, if that has the column.
+pub fn described(table: &TableDef) -> Option<TableDef> {
+    let mut table = is_shown(table).then(|| table.clone())?;
+    table.columns.push(ColumnDef {
+        nullable: true,
+        is_invisible: true,
+        ..ColumnDef::new(COLUMN, ColumnType::I64)
+    });
+    Some(table)
+}
+
+/// The column's value for a row with this expiry time, which is 0 for none.
+pub fn to_value(expiry: u64) -> Datum {
+    if expiry == 0 { Datum::Null } else { Datum::Int(expiry.try_into().unwrap_or(i64::MAX)) }
+}
+
+/// The expiry time that a value of the column sets. `number` is the row's in the statement.
+pub fn from_value(value: &Datum, number: usize) -> Result<Option<ClusterTime>, SqlError> {
+    if value.is_null() {
+        return Ok(None);
+    }
+    let text = value.text();
+    let time = text.parse().ok().filter(|time| *time > 0).ok_or_else(|| {
+        SqlError::new(
+            codes::OUT_OF_RANGE,
+            format!("Out of range value '{text}' for column '{COLUMN}' at row {number}"),
+        )
+    })?;
+    Ok(Some(ClusterTime(time)))
+}
