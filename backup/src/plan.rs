@@ -4,12 +4,12 @@ use futures_util::StreamExt;
 use twofold_proto::{ids::Epoch, message::Catalog, time::ClusterTime};
 use twofold_stream::Event;
 
-use crate::{Backup, Error, Inventory, Location, Observer, reader, segment::Segment, time};
+use crate::{Backup, Error, Inventory, Location, Observer, Range, reader, segment::Segment, time};
 
 /// The state to restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
-    /// That of the backup, without the log.
+    /// That of the backup, without the log. The backup must be named if the log goes beyond it.
     Backup,
     /// The end of the log.
     Latest,
@@ -71,6 +71,9 @@ impl Plan {
             None => choose(inventory, target, observer)?,
         };
         let range = inventory.range(backup);
+        if id.is_none() && target == Target::Backup {
+            require_no_later_log(inventory, backup, &range)?;
+        }
         let (mut end, mut log) = ((range.first.0.epoch, range.first.1), Vec::new());
         if !target.includes(end.0, end.1) {
             let reason =
@@ -179,6 +182,24 @@ fn choose<'a>(
         observer.warn(&format!("{}; using backup {}", inventory.problem(id), chosen.id));
     }
     Ok(chosen)
+}
+
+/// Neither choice is a safe default: the backup loses the later commits, and the log can end with the mistake that is to be undone.
+fn require_no_later_log(inventory: &Inventory, backup: &Backup, range: &Range) -> Result<(), Error> {
+    let (Range { first, last }, hole) = (range, inventory.hole_after(range));
+    if last.0.epoch == first.0.epoch && hole.is_none() {
+        return Ok(());
+    }
+    let (from, until) = (time::format(first.1), time::format(last.1));
+    let log = match hole {
+        Some((_, hole)) => format!("--until {until} restores the log up to there, because {hole}"),
+        None => format!("--until latest restores the state of {until}, the end of the log"),
+    };
+    Err(Error::Invalid(format!(
+        "the archived log goes beyond the newest backup; choose what to restore:\n  {log}\n  \
+         --backup {} restores the state of {from}, without the later commits",
+        backup.id
+    )))
 }
 
 fn not_covered(inventory: &Inventory, reason: &str) -> Error {

@@ -24,21 +24,19 @@ pub struct Restored {
     pub time: ClusterTime,
 }
 
-/// Verifies all files of the plan, and then restores the chosen objects. The one chosen table or database gets `new_name`, if that is
-/// given.
+/// Verifies all files of the plan, and then restores the chosen objects. A `renaming` gives them other names.
 ///
 /// # Errors
-/// If the name is invalid, a file is damaged, the cluster refuses, or a stop is requested before the last file is loaded.
+/// If a file is damaged, the cluster refuses, or a stop is requested before the last file is loaded.
 #[doc(hidden)]
 pub async fn restore_as(
     host: &impl Host,
     plan: &Plan,
     choice: Choice,
-    new_name: Option<&str>,
+    renaming: Option<Renaming>,
     observer: &dyn Observer,
     stop: &Stop,
 ) -> Result<Restored, Error> {
-    let renaming = new_name.map(|name| Renaming::new(&choice, name)).transpose()?;
     let verified = plan.replay(|done, total| observer.progress("verifying", done, total), async |_| Ok(()));
     let (end, owner) = (stop.cancels(verified).await?, random());
     let lease = stop.cancels(Lease::acquire(host.clone(), owner)).await?;
@@ -60,6 +58,7 @@ async fn load(
     let loaded = async {
         let progress = |done, total| observer.progress("restoring", done, total);
         stop.cancels(plan.replay(progress, async |event| Ok(restore.apply(event).await?))).await?;
+        stop.cancels(restore.check_foreign_keys()).await?;
         // Interrupting this would leave it unknown whether the tables were replaced.
         restore.finish().await?.iter().for_each(|warning| observer.warn(warning));
         Ok(restore.tables().count())

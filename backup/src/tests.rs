@@ -128,12 +128,12 @@ impl Archive {
 async fn overlapping_backups_and_segments_replay_each_epoch_once() {
     let archive = Archive::new();
     let first = archive.backup(position(1)).await;
-    archive.backup(position(5)).await;
+    let newest = archive.backup(position(5)).await;
     for (after, through) in [(1, 3), (1, 2), (2, 6), (3, 4), (4, 8)] {
         archive.segment(after, through).await;
     }
     for (id, target, epochs) in [
-        (None, Target::Backup, 5..=5),
+        (Some(&*newest), Target::Backup, 5..=5),
         (None, Target::Latest, 5..=8),
         (Some(&*first), Target::Latest, 1..=8),
         (None, Target::Time(ClusterTime(49)), 1..=4),
@@ -148,6 +148,12 @@ async fn overlapping_backups_and_segments_replay_each_epoch_once() {
     {
         archive.refuses(target, "1970-01-01T00:00:00.010Z to 1970-01-01T00:00:00.080Z").await;
     }
+    archive.refuses(Target::Backup, "--until latest restores the state of 1970-01-01T00:00:00.080Z").await;
+    archive
+        .refuses(Target::Backup, &format!("{newest} restores the state of 1970-01-01T00:00:00.050Z"))
+        .await;
+    archive.segment(9, 10).await;
+    archive.refuses(Target::Backup, "--until 1970-01-01T00:00:00.080Z restores the log up to there").await;
     archive.backup(Position { cluster: 8, ..position(2) }).await;
     archive.refuses(Target::Backup, "several clusters").await;
 }

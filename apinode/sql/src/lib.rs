@@ -27,6 +27,7 @@ pub mod plan;
 pub mod privilege;
 pub mod program;
 pub mod redis;
+pub mod relocate;
 mod rewrite;
 #[doc(hidden)]
 pub mod role;

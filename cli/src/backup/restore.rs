@@ -6,14 +6,16 @@ use twofold_proto::{
     error::{ErrorCode, counted},
     ids::Epoch,
 };
-use twofold_stream::restore::Choice;
+use twofold_sql::relocate::relocate;
+use twofold_stream::restore::{Choice, Renaming};
 
 use super::{Progress, Source, stop_on_signal};
 use crate::{Management, client::Failure, connect};
 
 /// Restores a backup, optionally to a point in time, into a running cluster of any size.
 ///
-/// Verifies all needed files first. The tables appear when all their rows are loaded.
+/// Verifies all needed files first. The tables appear when all their rows are loaded. If the archived log goes beyond the newest
+/// backup, --until, --before-epoch or --backup is required.
 #[derive(Args)]
 pub struct Restore {
     #[command(flatten)]
@@ -33,6 +35,9 @@ pub struct Restore {
     /// Replace existing tables, views and stored programs that have the same names.
     #[arg(long)]
     overwrite: bool,
+    /// Restore even if rows lose the parents that their foreign keys refer to.
+    #[arg(long)]
+    no_foreign_key_checks: bool,
     /// Apply the archived log up to this time, such as 2026-03-01T14:30:00Z, or all of it with `latest`.
     #[arg(long, value_name = "TIME", value_parser = until)]
     until: Option<Target>,
@@ -65,18 +70,15 @@ impl Restore {
             databases: self.database.into_iter().collect(),
             tables: self.table.into_iter().collect(),
             overwrite: self.overwrite,
+            allows_orphans: self.no_foreign_key_checks,
         };
-        let cluster = connect::cluster(&self.at.mgm).await?;
-        let restored = twofold_backup::restore_as(
-            &cluster.stream_host(),
-            &plan,
-            choice,
-            self.new_name.as_deref(),
-            &progress,
-            &stop_on_signal()?,
-        )
-        .await
-        .map_err(explain)?;
+        let renaming = self.new_name.map(|name| Renaming::new(&choice, &name, relocate)).transpose();
+        let renaming = renaming.map_err(|error| Failure(error.text))?;
+        let (cluster, stop) = (connect::cluster(&self.at.mgm).await?, stop_on_signal()?);
+        let restored =
+            twofold_backup::restore_as(&cluster.stream_host(), &plan, choice, renaming, &progress, &stop)
+                .await
+                .map_err(explain)?;
         drop(progress);
         let (tables, time) = (counted(restored.tables, "table"), time::format(restored.time));
         println!("restored {tables} from backup {} as of {time} (epoch {})", plan.backup.id, restored.epoch);
@@ -93,6 +95,11 @@ fn explain(error: Error) -> Failure {
         Error::Cluster(error) if matches!(error.code, ErrorCode::NoSuchTable | ErrorCode::BadTable) => {
             error.text
         }
+        Error::Cluster(error) if error.code == ErrorCode::NoParentRow => format!(
+            "nothing was restored: {}; restore both tables together, or restore beside the original with --as, or accept such rows \
+             with --no-foreign-key-checks",
+            error.text
+        ),
         Error::Interrupted => "interrupted; nothing was restored".into(),
         error => error.to_string(),
     })

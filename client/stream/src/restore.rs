@@ -1,5 +1,6 @@
 //! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/operating/backup.md`.
 
+mod foreign_keys;
 mod renaming;
 
 use std::{
@@ -24,12 +25,13 @@ use twofold_proto::{
     value::Value,
 };
 
+use self::foreign_keys::{Crossing, Hold};
 #[doc(hidden)]
-pub use self::renaming::Renaming;
+pub use self::renaming::{Relocate, Renaming};
 use crate::{
     Event,
     copy::has_rows,
-    host::{self, Host, patch},
+    host::{self, Host, Retries, patch},
     load::Loader,
     mirror::{self, Ids, Mirror},
     rows,
@@ -51,6 +53,8 @@ pub struct Choice {
     pub tables: BTreeSet<String>,
     /// Whether existing tables, views and stored programs of the same names are replaced.
     pub overwrite: bool,
+    /// Whether rows may violate the foreign keys between restored and other tables.
+    pub allows_orphans: bool,
 }
 
 impl Choice {
@@ -147,19 +151,9 @@ impl Objects {
         lost
     }
 
-    /// Describes how their publication, which has turned `before` into `after`, concerns other tables.
-    fn side_effects(&self, before: &Catalog, after: &Catalog) -> Vec<String> {
+    /// Describes the triggers of other tables that their publication removes from `before`.
+    fn displaced_triggers(&self, before: &Catalog) -> Vec<String> {
         let (names, mut warnings) = (self.names(), Vec::new());
-        for child in &after.tables {
-            for key in after.constraints.get(&child.id).iter().flat_map(|all| &all.foreign_keys) {
-                if names.contains(&*child.name) != names.contains(&*key.parent) {
-                    warnings.push(format!(
-                        "foreign key `{}` from `{}` to `{}` may be violated, because only one of the tables was restored",
-                        key.name, child.name, key.parent
-                    ));
-                }
-            }
-        }
         let keys: BTreeSet<_> = self.programs.iter().map(StoredProgram::key).collect();
         for program in before.programs.iter().filter(|program| keys.contains(&program.key())) {
             if let Some(trigger) =
@@ -189,6 +183,8 @@ pub struct Restore<H: Host> {
     databases: Option<(Schema, RowsByKey)>,
     renaming: Option<Renaming>,
     warnings: Vec<String>,
+    /// Set once the foreign keys have been checked.
+    hold: Option<Hold<H>>,
 }
 
 impl<H: Host> Restore<H> {
@@ -207,8 +203,11 @@ impl<H: Host> Restore<H> {
         owner: u64,
     ) -> Result<Restore<H>, Error> {
         let mut objects = Objects::choose(source, &choice)?;
-        let warnings =
-            renaming.as_ref().map(|renaming| renaming.apply(&mut objects)).transpose()?.unwrap_or_default();
+        let warnings = renaming
+            .as_ref()
+            .map(|renaming| renaming.apply(source, &mut objects))
+            .transpose()?
+            .unwrap_or_default();
         let mut local = (*host::initialized_catalog(&host).await?).clone();
         let expendable = empty_built_ins(&host, &objects, &choice).await?;
         replace(&objects, &choice, &expendable, &mut local)?;
@@ -231,7 +230,18 @@ impl<H: Host> Restore<H> {
         let databases = source.table(DATABASES_TABLE).cloned().map(rows::schema).transpose()?;
         let (loader, databases) =
             (Loader::new(host.clone()), databases.map(|schema| (schema, BTreeMap::new())));
-        Ok(Restore { host, owner, choice, objects, mirror, loader, databases, renaming, warnings })
+        Ok(Restore {
+            host,
+            owner,
+            choice,
+            objects,
+            mirror,
+            loader,
+            databases,
+            renaming,
+            warnings,
+            hold: None,
+        })
     }
 
     /// The names of the tables that are being restored.
@@ -257,19 +267,58 @@ impl<H: Host> Restore<H> {
         self.loader.add(event, &mut self.mirror).await
     }
 
+    /// Checks the foreign keys between restored and other tables, after the last event. Writes to those other tables wait from
+    /// now until the restore ends. Unlike [`Restore::finish`], which includes it, it can be cancelled.
+    ///
+    /// # Errors
+    /// `NoParentRow` if publishing the tables would leave a row without its parent.
+    pub async fn check_foreign_keys(&mut self) -> Result<(), Error> {
+        if self.choice.allows_orphans {
+            return Ok(());
+        }
+        self.loader.flush(&mut self.mirror).await?;
+        let mut retries = Retries::default();
+        loop {
+            let local = host::catalog(&self.host).await?;
+            let crossings = Crossing::all(&self.objects, &self.choice, &local);
+            if let Some(hold) = &mut self.hold
+                && hold.still_covers(&self.host, &crossings).await
+            {
+                return Ok(());
+            }
+            // The locks or the definitions have not lasted.
+            if self.hold.take().is_some() {
+                retries
+                    .after(
+                        &self.host,
+                        Error::new(ErrorCode::StaleSchema, "a table changed during the restore"),
+                    )
+                    .await?;
+            }
+            match Hold::check(&self.host, crossings).await {
+                Ok(hold) => self.hold = Some(hold),
+                Err(error) => retries.after(&self.host, error).await?,
+            }
+        }
+    }
+
     /// Makes the rows durable and publishes the tables. The applied events must end with a whole epoch, at or after the stream's
     /// first checkpoint. Returns warnings about other tables.
     ///
     /// # Errors
-    /// As [`Restore::begin_as`] and [`Restore::apply`], and `NoSuchTable` if the stream lacked a chosen database.
+    /// As the other steps, and `NoSuchTable` if the stream lacked a chosen database.
     pub async fn finish(&mut self) -> Result<Vec<String>, Error> {
         self.check_databases()?;
         self.loader.flush(&mut self.mirror).await?;
+        self.check_foreign_keys().await?;
         self.create_databases().await?;
         self.inherit_counters().await?;
         // Keys that were reserved before the flush raised their counter could collide with restored rows.
         self.host.sleep(KEY_RESERVATION).await;
         self.loader.finish(&mut self.mirror).await?;
+        // A node failure or a deadlock can have released the locks meanwhile.
+        self.check_foreign_keys().await?;
+        let hold = self.hold.take();
         let Restore { host, objects, choice, .. } = &*self;
         let mut expendable = empty_built_ins(host, objects, choice).await?;
         expendable.extend(objects.tables.iter().map(|entry| entry.table.id));
@@ -291,8 +340,9 @@ impl<H: Host> Restore<H> {
             Ok(())
         })
         .await?;
+        drop(hold);
         mirror::discard_counters(&self.host, &before, &after).await;
-        Ok([self.warnings.clone(), objects.side_effects(&before, &after)].concat())
+        Ok([self.warnings.clone(), objects.displaced_triggers(&before)].concat())
     }
 
     /// After a partial restore, other tables can hold the ids that a replaced table has generated, so these must not be reused.

@@ -126,7 +126,7 @@ impl<'t> Scanner<'t> {
     }
 
     /// The current token without quotes, escapes and prefixes. That of a hexadecimal or bit literal is hexadecimal digits.
-    pub(super) fn value(&self) -> String {
+    pub(crate) fn value(&self) -> String {
         let token = match self.kind {
             Kind::Hex | Kind::Bits => return lexer::hex_digits(self.token()),
             Kind::NationalString | Kind::UserVariable => &self.token()[1..],

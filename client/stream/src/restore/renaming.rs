@@ -6,6 +6,9 @@ use twofold_proto::{
     catalog::Purpose,
     constraint::split_name,
     error::{Error, ErrorCode},
+    message::Catalog,
+    sql_view::SqlView,
+    stored_program::StoredProgram,
 };
 
 use super::{Choice, Objects};
@@ -17,6 +20,10 @@ const NAME_MAX: usize = 64;
 const DEFAULT_DATABASE: &str = "twofold";
 const RESERVED_DATABASES: [&str; 5] = ["mysql", "redis", "information_schema", "performance_schema", "sys"];
 
+/// Adapts the SQL text of a database's views and stored programs, given the backup's catalog and the old and new name. It removes
+/// those that it cannot separate from the original, and returns warnings. The SQL crate provides it, and depends on this one.
+pub type Relocate = fn(&Catalog, [&str; 2], &mut Vec<SqlView>, &mut Vec<StoredProgram>) -> Vec<String>;
+
 /// A valid new name for the one table or database of a [`Choice`].
 #[derive(Clone, Debug)]
 pub struct Renaming {
@@ -24,6 +31,7 @@ pub struct Renaming {
     database: String,
     /// `None` if the whole database is renamed.
     table: Option<String>,
+    relocate: Relocate,
 }
 
 fn refusal(text: impl Into<String>) -> Error {
@@ -39,7 +47,7 @@ impl Renaming {
     ///
     /// # Errors
     /// Unless exactly one table or database is chosen, and both names are those of ordinary ones.
-    pub fn new(choice: &Choice, name: &str) -> Result<Renaming, Error> {
+    pub fn new(choice: &Choice, name: &str, relocate: Relocate) -> Result<Renaming, Error> {
         let (old_database, database, table) =
             match (&Vec::from_iter(&choice.databases)[..], &Vec::from_iter(&choice.tables)[..]) {
                 ([old], []) => (old.as_str(), name, None),
@@ -73,6 +81,7 @@ impl Renaming {
             old_database: old_database.into(),
             database: database.into(),
             table: table.map(Into::into),
+            relocate,
         })
     }
 
@@ -85,7 +94,7 @@ impl Renaming {
     }
 
     /// Renames the objects, and leaves out what would tie them to existing tables. Returns a warning for each such part.
-    pub(super) fn apply(&self, objects: &mut Objects) -> Result<Vec<String>, Error> {
+    pub(super) fn apply(&self, source: &Catalog, objects: &mut Objects) -> Result<Vec<String>, Error> {
         let chosen: BTreeSet<String> = objects.names().into_iter().map(String::from).collect();
         for old in &chosen {
             let new = self.new_name(old);
@@ -129,32 +138,18 @@ impl Renaming {
             warnings.extend(omitted.map(|trigger| {
                 format!("trigger `{}` was left out, because the table has another name", trigger.name)
             }));
+        } else if self.database != self.old_database {
+            let names = [&*self.old_database, &*self.database];
+            warnings.extend((self.relocate)(source, names, &mut objects.views, &mut objects.programs));
         }
         for view in &mut objects.views {
             view.name = self.new_name(&view.name);
-            warnings.extend(self.mention("view", split_name(&view.name).1, &view.query));
         }
         for program in &mut objects.programs {
             program.database.clone_from(&self.database);
             program.activation.iter_mut().for_each(|trigger| trigger.table = self.new_name(&trigger.table));
-            warnings.extend(self.mention(
-                &program.kind.keyword().to_lowercase(),
-                &program.name,
-                &program.body,
-            ));
         }
         Ok(warnings)
-    }
-
-    /// SQL text is not rewritten, so a qualified name in it keeps meaning the original database.
-    fn mention(&self, kind: &str, name: &str, text: &str) -> Option<String> {
-        let old = &self.old_database;
-        let is_qualifier = |(at, _): (usize, &str)| {
-            !text[..at].ends_with(|before: char| before.is_alphanumeric() || before == '_')
-                && text[at + old.len()..].trim_start_matches(['`', '"']).trim_start().starts_with('.')
-        };
-        (*old != self.database && text.match_indices(old.as_str()).any(is_qualifier))
-            .then(|| format!("{kind} `{name}` names the database `{old}`, and so still uses the original"))
     }
 }
 
@@ -164,13 +159,16 @@ mod tests {
 
     fn choice(databases: &[&str], tables: &[&str]) -> Choice {
         let set = |names: &[&str]| names.iter().map(|name| name.to_string()).collect();
-        Choice { databases: set(databases), tables: set(tables), overwrite: false }
+        Choice { databases: set(databases), tables: set(tables), ..Choice::default() }
     }
 
     #[test]
     fn new_names_are_checked() {
-        let renamed =
-            |choice, name| Renaming::new(&choice, name).map(|renaming| renaming.new_name("shop.t")).ok();
+        let renamed = |choice, name| {
+            Renaming::new(&choice, name, |_, _, _, _| Vec::new())
+                .map(|renaming| renaming.new_name("shop.t"))
+                .ok()
+        };
         assert_eq!(renamed(choice(&["shop"], &[]), "old").unwrap(), "old.t");
         assert_eq!(renamed(choice(&[], &["shop.t"]), "u").unwrap(), "shop.u");
         assert_eq!(renamed(choice(&[], &["shop.t"]), "twofold.u").unwrap(), "u");
@@ -179,16 +177,6 @@ mod tests {
         }
         for choice in [choice(&[], &[]), choice(&["a"], &["b.t"]), choice(&["mysql"], &[])] {
             assert_eq!(renamed(choice, "u"), None);
-        }
-    }
-
-    #[test]
-    fn only_qualifiers_count_as_mentions() {
-        let renaming = Renaming::new(&choice(&["shop"], &[]), "old").unwrap();
-        for (text, expected) in
-            [("FROM `shop`.`t`", true), ("shop . t", true), ("workshop.id", false), ("shops.id, shop", false)]
-        {
-            assert_eq!(renaming.mention("view", "v", text).is_some(), expected, "{text}");
         }
     }
 }

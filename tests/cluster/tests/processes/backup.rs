@@ -134,10 +134,7 @@ fn a_partial_restore_keeps_later_ids_unused_and_warns_about_other_tables() {
         "INSERT INTO p VALUES (90000); DROP TRIGGER g; CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW DO 1",
     );
     let output = backups.run("restore --table p --overwrite");
-    assert!(
-        output.contains("foreign key `f` from `c` to `p`") && output.contains("trigger `g` of table `c`"),
-        "{output}"
-    );
+    assert!(output.contains("trigger `g` of table `c`"), "{output}");
     sql(&cluster, "INSERT INTO p VALUES (NULL)");
     assert_eq!(rows(&cluster, "SELECT id > 90000 FROM p ORDER BY id"), "0,1");
 }

@@ -36,7 +36,9 @@ fn dbt2_is_consistent_in_four_nodes_after_one_of_two_died_during_the_backup() {
     create.wait_for("copying");
     source.done(&["kill", "data1"]);
     create.exits(0);
-    assert_ne!(backups.list("backups")[0]["changes"], 0);
+    let backup = &backups.list("backups")[0];
+    assert_ne!(backup["changes"], 0);
+    let from_backup = format!("restore --backup {}", backup["id"].as_str().unwrap());
     let follower = backups.follow();
     source.wait_for_new_life("data1", former);
     wait_for_orders();
@@ -49,7 +51,7 @@ fn dbt2_is_consistent_in_four_nodes_after_one_of_two_died_during_the_backup() {
 
     let target = Cluster::start(&["--data-nodes", "4"]);
     let [at_backup, at_middle] =
-        ["restore".into(), format!("restore --overwrite --until {middle}")].map(|command| {
+        [from_backup, format!("restore --overwrite --until {middle}")].map(|command| {
             Backups::new(&target, directory.path()).run(&command);
             assert_eq!(dbt2(&target, "check").exits(0).matches("  holds: ").count(), 11);
             orders(&target)
