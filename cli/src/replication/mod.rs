@@ -56,7 +56,7 @@ enum Command {
     Resync(Name),
     /// Removes a link and its credentials. A standby stays read-only until it is promoted
     Remove(Name),
-    /// Makes a standby writable, after catching up if its source is reachable
+    /// Makes a standby writable. If its source is reachable, first makes that read-only and takes its last commits
     Promote(promote::Promote),
     /// Makes tables active-active. Run it at every site
     Enable {

@@ -6,8 +6,12 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 use twofold_client::handle::Handle;
 use twofold_encryption::Keys;
+use twofold_grpc::replication::{Connection, SourceSettings};
 use twofold_proto::error::{Error, ErrorCode};
-use twofold_stream::replication::{Link, Mode, admin, link, sources};
+use twofold_stream::{
+    Position,
+    replication::{Link, Mode, admin, link, sources},
+};
 
 use super::{find, refusal, source, utc};
 
@@ -18,9 +22,12 @@ pub struct Promote {
     /// How long to wait for the standby to catch up, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout: u64,
-    /// Promote at once, with the transactions applied so far. An unfinished copy is discarded
+    /// Promote at once, with the transactions applied so far. An unfinished copy is discarded, and the source stays writable
     #[arg(long, conflicts_with = "timeout")]
     force: bool,
+    /// For a drill: catch up, but leave the source writable. The two clusters then diverge
+    #[arg(long, conflicts_with = "force")]
+    keep_source_writable: bool,
 }
 
 fn not_promoted(reason: &str) -> Error {
@@ -48,11 +55,11 @@ impl Promote {
         sources::remove_unused(host).await
     }
 
-    /// Waits for the commits that the source has acknowledged so far. Returns false if the source is unavailable.
+    /// Ends the source's writes, and waits for its commits. Returns false if the source is unavailable.
     async fn catch_up(&self, host: &Handle, link: &Link, keys: &Keys) -> Result<bool, Error> {
         let settings = source::stored(host, link, keys).await.map_err(|error| not_promoted(&error.text))?;
-        let head = match source::head(host, &settings, link).await {
-            Ok(head) => head,
+        let (connection, head) = match source::reach(host, &settings, link).await {
+            Ok(reached) => reached,
             // The source is running, and may have transactions that would be lost needlessly.
             Err(error)
                 if matches!(
@@ -66,10 +73,60 @@ impl Promote {
                 return Err(not_promoted(&format!("the initial copy is incomplete ({})", error.text)));
             }
             Err(error) => {
-                eprintln!("warning: cannot catch up: {}", error.text);
+                eprintln!("warning: cannot catch up, or make the source read-only: {}", error.text);
                 return Ok(false);
             }
         };
+        // Catching up first keeps the time without a writable cluster short, and leaves the source alone if the link is stuck.
+        self.wait_for(host, link, head).await.map_err(|error| not_promoted(&error.text))?;
+        if !self.keep_source_writable {
+            self.take_over(host, link, &settings, &connection)
+                .await
+                .map_err(|error| not_promoted(&error.text))?;
+        }
+        Ok(true)
+    }
+
+    /// Makes the source read-only and waits for its last commits. After a failure, the source gets its former setting back.
+    async fn take_over(
+        &self,
+        host: &Handle,
+        link: &Link,
+        settings: &SourceSettings,
+        connection: &Connection,
+    ) -> Result<(), Error> {
+        let was_writable =
+            connection.execute("SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1").await? == 0;
+        let stopped =
+            if was_writable { connection.execute("SET GLOBAL read_only = ON").await } else { Ok(0) };
+        if stopped.as_ref().is_err_and(|error| error.code == ErrorCode::AccessDenied) {
+            return Err(refusal(format!(
+                "user `{}` needs SUPER on *.* to make the source read-only; grant that, or run `twofold config set read_only true` \
+                 at the source, or use --keep-source-writable for a drill",
+                settings.user
+            )));
+        }
+        let drained = async {
+            stopped?;
+            println!("the source is read-only");
+            self.wait_for(host, link, source::reach(host, settings, link).await?.1).await
+        };
+        match drained.await {
+            Err(error) if was_writable => {
+                Err(refusal(match connection.execute("SET GLOBAL read_only = OFF").await {
+                    Ok(_) => format!("{}; the source accepts writes again", error.text),
+                    Err(_) => format!(
+                        "{}; the source may be read-only until `twofold config set read_only false`",
+                        error.text
+                    ),
+                }))
+            }
+            result => result,
+        }
+    }
+
+    /// Waits until the link has applied the source's changes up to `head`.
+    async fn wait_for(&self, host: &Handle, link: &Link, head: Position) -> Result<(), Error> {
         let (start, mut first) = (Instant::now(), link.position);
         loop {
             let Link { name, position, is_paused, error, .. } = find(host, &link.name).await?;
@@ -78,14 +135,14 @@ impl Promote {
             if position != first
                 && position.is_some_and(|at| at.epoch >= head.epoch && at.catalog >= head.catalog)
             {
-                return Ok(true);
+                return Ok(());
             }
             if is_paused {
-                return Err(not_promoted(&format!("link `{name}` is paused, so it cannot catch up")));
+                return Err(refusal(format!("link `{name}` is paused, so it cannot catch up")));
             }
             if start.elapsed().as_secs() >= self.timeout {
                 let cause = if error.is_empty() { error } else { format!(" ({error})") };
-                return Err(not_promoted(&format!(
+                return Err(refusal(format!(
                     "link `{name}` did not catch up within {} s{cause}",
                     self.timeout
                 )));

@@ -9,10 +9,7 @@ use std::{
 use clap::{Args, ValueEnum};
 use twofold_client::handle::Handle;
 use twofold_encryption::Keys;
-use twofold_grpc::replication::{
-    Connection, SourceSettings,
-    v1::{FollowRequest, ProbeResponse},
-};
+use twofold_grpc::replication::{Connection, SourceSettings, v1::FollowRequest};
 use twofold_proto::{
     config::{Address, GRPC_PORT},
     error::{Error, ErrorCode},
@@ -131,7 +128,7 @@ impl Add {
             )),
             _ => error,
         };
-        let site = probe(host, &settings, mode).await.map_err(hint)?.site;
+        let site = probe(host, &settings, mode).await.map_err(hint)?.source.site;
         let is_duplicate = |other: &&Link| mode == Mode::Active && u32::from(other.site) == site;
         if let Some(other) = link::list(host).await?.iter().find(is_duplicate) {
             return Err(refusal(format!("link `{}` already replicates from site {site}", other.name)));
@@ -160,7 +157,7 @@ impl Change {
     pub async fn run(self, host: &Handle, keys: &Keys) -> Result<(), Error> {
         let link = find(host, &self.name).await?;
         let settings = self.options.apply(stored(host, &link, keys).await?)?;
-        head(host, &settings, &link).await?;
+        reach(host, &settings, &link).await?;
         sources::store(host, &link.name, encrypt(&settings, keys)?).await?;
         println!("changed link `{}`", link.name);
         Ok(())
@@ -176,28 +173,34 @@ pub async fn stored(host: &Handle, link: &Link, keys: &Keys) -> Result<SourceSet
     SourceSettings::parse(&settings.map_err(unreadable)?)
 }
 
-async fn probe(host: &Handle, settings: &SourceSettings, mode: Mode) -> Result<ProbeResponse, Error> {
+async fn probe(host: &Handle, settings: &SourceSettings, mode: Mode) -> Result<Connection, Error> {
     let catalog = host::catalog(host).await?;
     let request =
         FollowRequest { active: mode == Mode::Active, after: String::new(), receiver: catalog.identity };
-    let source = Connection::open(settings, &request).await?.source;
+    let connection = Connection::open(settings, &request).await?;
+    let source = &connection.source;
     if request.active && source.site == u32::from(catalog.replication.site) {
         return Err(refusal(format!(
             "this cluster and the source both have the site number {}",
             source.site
         )));
     }
-    Ok(source)
+    Ok(connection)
 }
 
-/// A position that follows every commit that a link's source has acknowledged.
-pub async fn head(host: &Handle, settings: &SourceSettings, link: &Link) -> Result<Position, Error> {
-    let head: Position = probe(host, settings, link.mode).await?.head.parse()?;
+/// Connects to a link's source. Also returns a position that follows every commit that it has prepared or acknowledged.
+pub async fn reach(
+    host: &Handle,
+    settings: &SourceSettings,
+    link: &Link,
+) -> Result<(Connection, Position), Error> {
+    let connection = probe(host, settings, link.mode).await?;
+    let head: Position = connection.source.head.parse()?;
     if link.position.is_some_and(|position| position.cluster != head.cluster) {
         return Err(refusal(format!(
             "the source is not the cluster that link `{}` was copied from",
             link.name
         )));
     }
-    Ok(head)
+    Ok((connection, head))
 }

@@ -27,6 +27,7 @@ use super::{
     SourceSettings,
     v1::{FollowRequest, FollowResponse, ProbeResponse, replication_client::ReplicationClient},
 };
+use crate::v1::{SqlRequest, twofold_client::TwofoldClient};
 
 /// The time limit for the TCP and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ pub struct Connection {
     pub address: Address,
     /// Its description of the source.
     pub source: ProbeResponse,
-    client: ReplicationClient<Channel>,
+    channel: Channel,
     authorization: Option<AsciiMetadataValue>,
 }
 
@@ -83,15 +84,18 @@ impl Connection {
         request: FollowRequest,
     ) -> Result<Connection, Error> {
         let channel = connect(address.clone(), tls).await.map_err(|error| unreachable(&address, &error))?;
-        let client = ReplicationClient::new(channel).max_decoding_message_size(MESSAGE_MAX);
-        let mut connection = Connection { address, source: ProbeResponse::default(), client, authorization };
+        let mut connection = Connection { address, source: ProbeResponse::default(), channel, authorization };
         let request = connection.authorized(request);
-        let response = connection.client.probe(request).await;
+        let response = connection.client().probe(request).await;
         connection.source = response.map_err(|status| failure(&connection.address, &status))?.into_inner();
         Ok(connection)
     }
 
-    fn authorized(&self, message: FollowRequest) -> Request<FollowRequest> {
+    fn client(&self) -> ReplicationClient<Channel> {
+        ReplicationClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_MAX)
+    }
+
+    fn authorized<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(authorization) = &self.authorization {
             request.metadata_mut().insert("authorization", authorization.clone());
@@ -99,13 +103,34 @@ impl Connection {
         request
     }
 
+    /// Runs SQL at the source as the link's user, and returns the number of rows in its results.
+    ///
+    /// # Errors
+    /// As [`Connection::open`], and those of the statements.
+    pub async fn execute(&self, sql: &str) -> Result<usize, Error> {
+        let request = self.authorized(SqlRequest { sql: sql.into(), ..SqlRequest::default() });
+        let count = async {
+            let (mut responses, mut rows) =
+                (TwofoldClient::new(self.channel.clone()).query(request).await?.into_inner(), 0);
+            while let Some(response) = responses.message().await? {
+                rows += response.rows.len();
+            }
+            Ok(rows)
+        };
+        let count = timeout(CALL_TIMEOUT, count)
+            .await
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
+        count.map_err(|status| failure(&self.address, &status))
+    }
+
     /// Starts the stream.
     ///
     /// # Errors
     /// As [`Connection::open`].
-    pub async fn follow(mut self, request: FollowRequest) -> Result<Events, Error> {
+    pub async fn follow(self, request: FollowRequest) -> Result<Events, Error> {
         let request = self.authorized(request);
-        let response = self.client.follow(request).await.map_err(|status| failure(&self.address, &status))?;
+        let response =
+            self.client().follow(request).await.map_err(|status| failure(&self.address, &status))?;
         Ok(Events { messages: response.into_inner(), connection: self })
     }
 }

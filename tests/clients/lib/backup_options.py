@@ -48,6 +48,17 @@ CREATE TABLE journal (id INT)
 CREATE TRIGGER logged AFTER INSERT ON orders FOR EACH ROW INSERT INTO journal VALUES (NEW.id)
 CREATE VIEW total AS SELECT SUM(amount) AS amount FROM orders
 CREATE FUNCTION user_count() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM shop.users)
+CREATE TABLE letters (email VARCHAR(50), FOREIGN KEY (email) REFERENCES users (email))
+CREATE TABLE carts (id INT)
+CREATE DATABASE util
+CREATE PROCEDURE util.tidy() DELETE FROM shop.carts
+CREATE PROCEDURE tidy() CALL util.tidy()
+CREATE PROCEDURE tidy_dynamically() BEGIN PREPARE s FROM 'DELETE FROM shop.carts'; EXECUTE s; END
+CREATE TRIGGER direct AFTER DELETE ON users FOR EACH ROW DELETE FROM shop.carts WHERE id = OLD.id
+CREATE TRIGGER indirect AFTER DELETE ON users FOR EACH ROW CALL tidy()
+CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM shop.carts
+CREATE VIEW open_carts AS SELECT id FROM shop.carts
+INSERT INTO carts VALUES (1), (2), (3)
 INSERT INTO users VALUES (1, '{MARKER}', 'a'), (2, REPEAT('long', 100000), 'b')
 INSERT INTO orders VALUES (1, 1, 10), (2, 2, 20)""".splitlines():
     cursor.execute(statement)
@@ -100,12 +111,39 @@ def test_a_table_is_restored_beside_the_original():
 
 
 def test_a_database_is_restored_beside_the_original():
-    assert "function `user_count` names the database `shop`" in restore("--database", "shop", "--as", "copy")
+    output = restore("--database", "shop", "--as", "copy")
     assert "utf8mb4_bin" in query("SHOW CREATE DATABASE copy")[0][1]
     cursor.execute("DELETE FROM copy.users WHERE id = 1")
     cursor.execute("INSERT INTO copy.orders VALUES (9, 2, 5)")
     assert query("SELECT copy.total.amount, shop.total.amount FROM copy.total, shop.total") == [(25, 40)]
     assert query("SELECT (SELECT MAX(id) FROM copy.journal), (SELECT MAX(id) FROM shop.journal)") == [(9, 3)]
+    cursor.execute("DELETE FROM copy.open_carts WHERE id = 2")
+    assert query("SELECT COUNT(*) FROM shop.carts") == [(3,)]
+    assert query("SELECT id, copy.user_count() FROM copy.carts") == [(3, 1)]
+    events = query("SELECT event_schema, status, event_definition FROM information_schema.events ORDER BY 1")
+    assert events == [("copy", "DISABLED", "DELETE FROM `copy`.carts"), ("shop", "ENABLED", "DELETE FROM shop.carts")]
+    assert all(part in output for part in ["event `nightly`", "trigger `indirect`", "procedure `tidy_dynamically`"]), output
+
+
+def test_a_partial_restore_leaves_no_orphans():
+    def refused(table, key):
+        error = restore("--table", table, "--overwrite", succeeds=False)
+        assert f"foreign key `{key}`" in error and "--no-foreign-key-checks" in error, error
+
+    cursor.execute("INSERT INTO users VALUES (5, '', 'e')")
+    cursor.execute("INSERT INTO orders VALUES (5, 5, 50)")
+    refused("shop.users", "buyer")
+    cursor.execute("DELETE FROM orders WHERE id = 5")
+    cursor.execute("INSERT INTO letters VALUES ('a'), ('e'), (NULL)")
+    refused("shop.users", "letters_ibfk_1")
+    assert query("SELECT COUNT(*) FROM users") == [(3,)]
+    cursor.execute("DELETE FROM letters WHERE email = 'e'")
+    restore("--table", "shop.users", "--overwrite")
+    cursor.execute("DELETE FROM users WHERE id = 2")
+    refused("shop.orders", "buyer")
+    restore("--table", "shop.orders", "--overwrite", "--no-foreign-key-checks")
+    restore("--table", "shop.orders", "--table", "shop.users", "--overwrite")
+    assert query("SELECT COUNT(*) FROM orders JOIN users ON user = users.id") == [(2,)]
 
 
 def test_the_archived_log_is_encrypted_too():
@@ -118,6 +156,8 @@ def test_the_archived_log_is_encrypted_too():
         follower.send_signal(signal.SIGTERM)
     assert follower.wait() == 0
     assert all(file.read_bytes().startswith(b"age-encryption.org/v1") for file in BACKUPS.glob("**/*.zst"))
+    error = restore("--table", "shop.journal", "--as", "journal_later", succeeds=False)
+    assert "--until latest restores the state of 2" in error and "--backup 2" in error, error
     restore("--table", "shop.journal", "--as", "journal_later", "--until", "latest")
     assert query("SELECT MAX(id) FROM journal_later") == [(77,)]
 
@@ -145,7 +185,11 @@ def test_link_credentials_are_stored_encrypted():
         eventually(lambda: link()["state"] == "streaming")
         assert not any(password.encode() in file.read_bytes() for file in standby.glob("data1/**/*") if file.is_file())
         assert "specify --key-file" in twofold("replication", *at, "promote", succeeds=False)
-        assert "caught up" in twofold("replication", *at, "promote", "--key-file", KEY)
+        promote = ["replication", *at, "promote", "--key-file", KEY]
+        assert "`repl` needs SUPER" in twofold(*promote, succeeds=False)
+        cursor.execute("GRANT SUPER ON *.* TO repl")
+        assert "caught up" in twofold(*promote)
+        assert suite.raises(pymysql.Error, lambda: query("DELETE FROM carts")).args[0] == 1290
     finally:
         twofold("cluster", "--dir", standby, "stop")
 

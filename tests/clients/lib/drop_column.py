@@ -130,7 +130,8 @@ def test_only_earlier_backups_have_the_values():
 
     assert restored("later", "later") == rows
     assert restored("replayed", "earlier", "--until", "latest") == rows
-    assert restored("earlier", "earlier")[1] == (SECRET, *rows[1])
+    (backup,) = DIR.glob("earlier/backups/*")
+    assert restored("earlier", "earlier", "--backup", backup.name)[1] == (SECRET, *rows[1])
     assert sql("SELECT id FROM vault.later WHERE tag = 't9' AND n = 18") == [(9,)]
 
 
@@ -168,7 +169,7 @@ def test_a_standby_follows():
         sql("UPDATE late SET n = -2 WHERE id = 1")
         late[:2] = (0, -1, "t0"), (1, -2, "t1")
         until(lambda: has_rows("early", early, replica) and has_rows("late", late, replica))
-        twofold("replication", *at, "promote")
+        twofold("replication", *at, "promote", "--keep-source-writable")
         assert replica("SELECT id FROM late WHERE n < 0 ORDER BY n") == [(1,), (0,)]
         assert suite.raises(pymysql.Error, lambda: replica("INSERT INTO late VALUES (-1, 0, 't5')")).args[0] == 1062
     finally:

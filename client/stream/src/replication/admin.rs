@@ -11,6 +11,7 @@ use twofold_proto::{
     range_lock::LockedRange,
     replication::{ActiveTable, SITES_MAX, STANDBY_OWNER},
     schema::Table,
+    sql_profile::SqlSettings,
 };
 
 use super::{
@@ -107,7 +108,8 @@ pub async fn remove_link(host: &impl Host, name: &str) -> Result<(), Error> {
     link::delete(host, name).await
 }
 
-/// Makes a standby writable, with the transactions that it has applied. An unfinished copy is discarded.
+/// Makes a standby writable, with the transactions that it has applied. An unfinished copy is discarded. It also clears `read_only`,
+/// which a cluster still has from the failover in which it was the source.
 ///
 /// # Errors
 /// If the cluster is not a standby.
@@ -122,6 +124,10 @@ pub async fn promote(host: &impl Host) -> Result<(), Error> {
     let after = patch(host, |catalog| {
         mirror::remove_tables(catalog, |_, table| table.purpose().owner() == Some(STANDBY_OWNER));
         catalog.replication.standby = None;
+        let settings = SqlSettings::of(catalog);
+        if settings.is_read_only {
+            SqlSettings { is_read_only: false, ..settings }.store(catalog);
+        }
         Ok(())
     })
     .await?;

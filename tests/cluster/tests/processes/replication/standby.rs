@@ -61,7 +61,16 @@ fn a_standby_follows_schema_changes_and_is_promoted() {
     standby.manage("resync main");
     assert_eq!(standby.sql("SELECT c FROM t WHERE id = 1"), "7");
     standby.manage("resume main");
-    assert!(standby.manage("promote").contains("caught up"));
+    // The source acknowledges commits until the promotion stops it.
+    primary.sql("CREATE TABLE late (id INT AUTO_INCREMENT PRIMARY KEY)");
+    let acknowledged = thread::scope(|scope| {
+        let insert = || primary.try_sql("INSERT INTO late VALUES ()").status.success();
+        let writer = scope.spawn(move || (0..2000).take_while(|_| insert()).count());
+        assert!(standby.manage("promote").contains("caught up"));
+        refused(&primary.try_sql("DELETE FROM t"), 1, &["1290"]);
+        writer.join().unwrap()
+    });
+    assert_eq!(standby.sql("SELECT COUNT(*) FROM late"), acknowledged.to_string());
     assert_eq!(standby.sql(contents), primary.sql(contents));
     assert_eq!(
         standby.sql(
@@ -75,6 +84,10 @@ fn a_standby_follows_schema_changes_and_is_promoted() {
     primary.refuses(&fail_back, &["would discard", "--overwrite"]);
     primary.manage(&format!("{fail_back} --overwrite"));
     primary.await_same(&standby, contents);
+    primary.manage("promote --keep-source-writable");
+    for site in [&primary, &standby] {
+        site.sql("INSERT INTO late VALUES ()");
+    }
 }
 
 fn check_read_only(standby: &Site) {
