@@ -36,6 +36,7 @@ mod row_expiry;
 pub mod runner;
 pub mod session;
 pub mod system;
+pub mod tool;
 pub mod wire;
 
 #[doc(hidden)]

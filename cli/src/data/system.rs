@@ -11,6 +11,7 @@ use twofold_grpc::{
     show::aligned,
     v1::{self, SqlRequest, value::Kind},
 };
+use twofold_sql::tool::TOOL_SETTINGS;
 
 use super::{Client, values};
 use crate::client::Failure;
@@ -59,7 +60,7 @@ async fn query_quietly(
 ) -> Result<(Vec<Row>, Vec<String>), Failure> {
     let value = |text: &&str| v1::Value { kind: Some(Kind::TextValue((*text).into())) };
     let parameters = parameters.iter().map(value).collect();
-    let request = SqlRequest { sql, parameters, ..SqlRequest::default() };
+    let request = SqlRequest { sql: format!("{TOOL_SETTINGS}; {sql}"), parameters, ..SqlRequest::default() };
     let mut responses = client.query(request).await?.into_inner();
     let (mut rows, mut warnings) = (Vec::new(), Vec::new());
     while let Some(response) = responses.message().await? {

@@ -4,6 +4,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use twofold_grpc::v1::{SqlOutcome, SqlRequest, SqlResponse, Value, value::Kind};
+use twofold_sql::tool::TOOL_SETTINGS;
 
 use crate::{client::Failure, data::Api};
 
@@ -29,6 +30,13 @@ impl Session {
         let (requests, receiver) = mpsc::channel(1);
         let responses = api.connect().await?.query_session(ReceiverStream::new(receiver)).await?.into_inner();
         Ok(Session { requests, responses })
+    }
+
+    /// Opens one for a command's own statements, which does not depend on the cluster's defaults.
+    pub async fn open_for_tool(api: &Api) -> Result<Session, Failure> {
+        let mut session = Session::open(api).await?;
+        session.rows(TOOL_SETTINGS.into()).await?;
+        Ok(session)
     }
 
     /// Runs a statement and prints what it gives. That it has failed is an outcome.

@@ -198,7 +198,7 @@ async fn write(
 /// A restart of the whole cluster during the copy would have lost rows without an error.
 async fn check_counts(console: &dyn Console, all: &[Copied]) -> Result<()> {
     twofold_stream::feed::head(console.handle()).await?;
-    let mut session = console.session().await?;
+    let mut session = crate::inbound::open(console).await?;
     for Copied { table, rows, .. } in all.iter().filter(|copied| copied.rows.get() > 0) {
         let found = session.rows(format!("SELECT COUNT(*) FROM {table}")).await?.concat().concat();
         if found != rows.get().to_string() {

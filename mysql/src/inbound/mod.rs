@@ -27,6 +27,7 @@ use std::borrow::Cow;
 use futures_util::future::LocalBoxFuture;
 pub use twofold_binlog::read::Scope;
 use twofold_client::handle::Handle;
+use twofold_sql::tool::TOOL_SETTINGS;
 
 use crate::Result;
 
@@ -81,8 +82,15 @@ pub trait Console {
     fn warn(&self, text: &str);
 }
 
-async fn writer(console: &dyn Console) -> Result<Box<dyn Session>> {
+/// Opens a session that does not depend on this cluster's defaults.
+async fn open(console: &dyn Console) -> Result<Box<dyn Session>> {
     let mut session = console.session().await?;
+    session.execute(TOOL_SETTINGS).await?;
+    Ok(session)
+}
+
+async fn writer(console: &dyn Console) -> Result<Box<dyn Session>> {
+    let mut session = open(console).await?;
     session.execute(WRITER_SETTINGS).await?;
     Ok(session)
 }

@@ -132,12 +132,10 @@ impl<'a> Applier<'a> {
         let identity = host::patch(handle, |_| Ok(())).await?.identity;
         let hash = KeyHash::of(format!("{identity} {name}").as_bytes()).0;
         let events = stream.events(&committed, u128::from_le_bytes(hash) as u32 | 1 << 30).await?;
-        let mut session = console.session().await?;
+        let mut session = crate::inbound::open(console).await?;
         session
             // The position commits with the rows, so the source sends again what a restart undoes.
-            .execute(format!(
-                "{WRITER_SETTINGS}, durability = 'MEMORY', autocommit = 0, transaction_isolation = 'READ-COMMITTED'"
-            ))
+            .execute(format!("{WRITER_SETTINGS}, durability = 'MEMORY', autocommit = 0"))
             .await?;
         Ok(Applier {
             follower: Follower::new(upstream, committed.clone(), local(handle, &marks)),

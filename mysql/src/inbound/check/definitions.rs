@@ -103,7 +103,7 @@ pub(in crate::inbound) async fn definers(
         return Ok(());
     }
     // The table is created with the first other account, and lists root only once that is altered.
-    let mut ours = match console.session().await?.rows(ACCOUNTS).await {
+    let mut ours = match crate::inbound::open(console).await?.rows(ACCOUNTS).await {
         Err(error) if error.number == NO_SUCH_TABLE => Vec::new(),
         other => other?,
     };

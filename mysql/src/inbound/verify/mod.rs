@@ -115,7 +115,7 @@ async fn compare(
     let databases =
         Vec::from_iter(&own | &inventory::databases(&mut source, scope).await?.into_iter().collect());
     host::patch(console.handle(), |_| Ok(())).await?;
-    let mut session = console.session().await?;
+    let mut session = crate::inbound::open(console).await?;
     let tables = [
         inventory::tables(&mut source, &databases).await?,
         inventory::tables(&mut *session, &databases).await?,

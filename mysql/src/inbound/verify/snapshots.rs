@@ -42,10 +42,8 @@ pub(super) struct Opened {
 }
 
 async fn begin_here(console: &dyn Console) -> Result<Box<dyn Session>> {
-    let mut session = console.session().await?;
-    session
-        .execute("SET time_zone = '+00:00', sql_mode = '', transaction_isolation = 'REPEATABLE-READ'")
-        .await?;
+    let mut session = crate::inbound::open(console).await?;
+    session.execute("SET transaction_isolation = 'REPEATABLE-READ'").await?;
     session.execute(BEGIN).await?;
     Ok(session)
 }
@@ -131,7 +129,7 @@ pub(super) async fn of_way_back(console: &dyn Console, settings: &Settings, coun
     let mut replica = Replica(Source::open(settings).await?);
     let (mut pairs, mut position, mut failures) = (Vec::new(), String::new(), 0);
     // A snapshot should not have to stay open through a backlog.
-    replica.await_applied(&place_of(&mut *console.session().await?).await?).await?;
+    replica.await_applied(&place_of(&mut *crate::inbound::open(console).await?).await?).await?;
     while pairs.len() < count {
         let mut source = Source::open(settings).await?;
         source.execute("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
@@ -205,7 +203,7 @@ impl Replica {
         self.await_applied(&place).await?;
         reader.execute(BEGIN).await?;
         let is_quiet = self.channel().await?.received() == place
-            || place_of(&mut *console.session().await?).await? == place;
+            || place_of(&mut *crate::inbound::open(console).await?).await? == place;
         Ok(is_quiet.then_some((session, place)))
     }
 
