@@ -92,7 +92,8 @@ impl<'r> Batches<'r> {
             numbers: Numbers { mark, prefers_comma: delimiter == b';' },
             dates: Dates { format: format.date_format.clone(), order: None },
             nulls: format.null.clone(),
-            escapes_formulas: !format.no_formula_escape,
+            escapes_formulas: (format.formula_escape || format.no_formula_escape)
+                .then_some(format.formula_escape),
         };
         Ok(Batches { records, replay: None, columns, targets, notation, first_line: format.from_line, notes })
     }
@@ -171,7 +172,7 @@ impl<'r> Batches<'r> {
     }
 
     fn row(&mut self, record: &Record) -> Result<Row, String> {
-        let Record { line, last_line, fields } = record;
+        let Record { line, last_line, fields, is_marked } = record;
         let expected =
             self.targets.iter().rposition(|target| *target != Target::Unnamed).map_or(0, |last| last + 1);
         let is_filled = |field: &Field| !field.text.trim().is_empty();
@@ -201,7 +202,7 @@ impl<'r> Batches<'r> {
             let wrong =
                 |cause| format!("line {line}, column `{}`: {} {cause}", column.name, shortened(&field.text));
             row.sql.push(if row.sql.is_empty() { '(' } else { ',' });
-            match column.value(field, &mut self.notation).map_err(wrong)? {
+            match column.value(field, *is_marked, &mut self.notation).map_err(wrong)? {
                 Value::Literal(literal) => row.sql += &literal,
                 Value::Parameter(kind) => {
                     row.sql.push('?');

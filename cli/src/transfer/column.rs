@@ -67,7 +67,8 @@ pub struct Notation {
     pub dates: dates::Dates,
     /// Further texts that mean NULL.
     pub nulls: Vec<String>,
-    pub escapes_formulas: bool,
+    /// Whether an apostrophe before a formula is an escape; `None` if it is one only in marked rows, and unclear in others.
+    pub escapes_formulas: Option<bool>,
 }
 
 /// A value in an INSERT.
@@ -96,8 +97,8 @@ fn hexadecimal(text: &str) -> Result<Value, String> {
 }
 
 impl Column {
-    /// The value of a field. The error continues a sentence that starts with the field's text.
-    pub fn value(&self, field: &Field, notation: &mut Notation) -> Result<Value, String> {
+    /// The value of a field, whose row may be [marked](formula). The error continues a sentence that starts with the field's text.
+    pub fn value(&self, field: &Field, is_marked: bool, notation: &mut Notation) -> Result<Value, String> {
         let is_text = self.kind == Kind::Text;
         let text = if is_text { &field.text } else { field.text.trim() };
         let is_null = (text.is_empty() || text == NULL || notation.nulls.iter().any(|null| null == text))
@@ -110,7 +111,18 @@ impl Column {
                 return Err("is no value, but the column is NOT NULL and has no default".into());
             }
             Kind::Text | Kind::Json => {
-                let text = if notation.escapes_formulas { formula::unescape(text) } else { text };
+                let text = match (
+                    formula::unescape(text),
+                    notation.escapes_formulas.or(is_marked.then_some(true)),
+                ) {
+                    (None, _) | (_, Some(false)) => text,
+                    (Some(unescaped), Some(true)) => unescaped,
+                    (Some(_), None) => {
+                        return Err("starts with an apostrophe that may be an escape for spreadsheets; use --formula-escape to \
+                                    remove such apostrophes, or --no-formula-escape to keep them"
+                            .into());
+                    }
+                };
                 if text.len() > LITERAL_BYTES_MAX {
                     return Ok(Value::Parameter(Parameter::TextValue(text.into())));
                 }

@@ -84,7 +84,10 @@ impl Export {
 
     /// Returns the number of rows, or the error of the destination.
     async fn copy(&self, destination: &mut Destination, has_bar: bool) -> Result<io::Result<usize>, Failure> {
-        let mut session = Session::open(&self.api).await?;
+        let mut session = Session::open_for_tool(&self.api).await?;
+        // A user's query must mean the same as in `twofold sql`.
+        let mode = if self.query.is_some() { ", sql_mode = DEFAULT" } else { "" };
+        session.rows(format!("SET transaction_isolation = 'REPEATABLE-READ'{mode}")).await?;
         if let Some(database) = &self.database {
             session.rows(format!("USE {}", quoted(database))).await?;
         }
@@ -135,7 +138,7 @@ impl Export {
     }
 }
 
-/// The query for a table's rows in the order of its primary key, and their number if `counts`.
+/// The query for all stored values of a table in the order of its primary key, and the number of rows if `counts`.
 async fn table_query(
     session: &mut Session,
     table: &str,
@@ -146,13 +149,21 @@ async fn table_query(
         session.rows(format!("SHOW INDEX FROM {table} WHERE Key_name = 'PRIMARY'")).await.unwrap_or_default();
     let key: Vec<String> = key.iter().filter_map(|row| row.get(4)?.as_deref().map(quoted)).collect();
     let order = if key.is_empty() { String::new() } else { format!(" ORDER BY {}", key.join(", ")) };
+    let columns = session.rows(format!("SHOW COLUMNS FROM {table}")).await?;
+    let invisible = columns.iter().filter_map(|row| match &row[..] {
+        [Some(name), .., Some(extra)] if extra.contains("INVISIBLE") && !extra.contains(" GENERATED") => {
+            Some(format!(", {}", quoted(name)))
+        }
+        _ => None,
+    });
+    let invisible: String = invisible.collect();
     let count = if counts {
         session.rows(format!("SELECT CAST(COUNT(*) AS CHAR) FROM {table}")).await?
     } else {
         Vec::new()
     };
     Ok((
-        format!("SELECT * FROM {table}{order}"),
+        format!("SELECT *{invisible} FROM {table}{order}"),
         count.iter().flatten().flatten().find_map(|count| count.parse().ok()),
     ))
 }
@@ -181,12 +192,14 @@ impl Encoder {
         if values.iter().all(is_null) {
             out.extend_from_slice(NULL.as_bytes());
         }
+        let mut has_escape = false;
         for (position, (value, kind)) in values.iter().zip(&self.kinds).enumerate() {
             out.extend((position > 0).then_some(self.delimiter));
             let mut number = match &value.kind {
                 None | Some(ValueKind::NullValue(_)) => continue,
                 Some(ValueKind::TextValue(text)) => {
-                    self.field(text, matches!(kind, Kind::Text | Kind::Json | Kind::Binary), out);
+                    has_escape |=
+                        self.field(text, matches!(kind, Kind::Text | Kind::Json | Kind::Binary), out);
                     continue;
                 }
                 Some(ValueKind::BytesValue(bytes)) => {
@@ -211,10 +224,11 @@ impl Encoder {
             }
             self.field(&number, false, out);
         }
-        out.push(b'\n');
+        out.extend_from_slice(if has_escape { formula::MARKED_ROW_END } else { b"\n" });
     }
 
-    fn field(&self, text: &str, is_free_text: bool, out: &mut Vec<u8>) {
+    /// Returns whether it has escaped a formula.
+    fn field(&self, text: &str, is_free_text: bool, out: &mut Vec<u8>) -> bool {
         let prefix = if is_free_text && self.escapes_formulas { formula::prefix(text) } else { "" };
         // Other common delimiters are quoted too, because a spreadsheet may assume one of them.
         let needs_quotes = text.is_empty()
@@ -228,5 +242,6 @@ impl Encoder {
             ),
             false => out.extend_from_slice(text.as_bytes()),
         }
+        !prefix.is_empty()
     }
 }

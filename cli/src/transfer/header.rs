@@ -36,7 +36,7 @@ fn column_named(name: &str, columns: &[Column]) -> Option<usize> {
         let mut found = (0..columns.len()).filter(|&at| is_same(&columns[at].name));
         found.next().filter(|_| found.next().is_none())
     };
-    let (exact, wanted) = (super::formula::unescape(name), plain(name));
+    let (exact, wanted) = (super::formula::unescape(name).unwrap_or(name), plain(name));
     only(&|other| other == exact)
         .or_else(|| only(&|other| other.eq_ignore_ascii_case(exact.trim())))
         .or_else(|| only(&|other| !wanted.is_empty() && plain(other) == wanted))

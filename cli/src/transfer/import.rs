@@ -90,7 +90,10 @@ pub struct Format {
     /// Further text that means NULL, such as N/A; can be repeated
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub null: Vec<String>,
-    /// Keep an apostrophe before =, +, - or @, which `twofold export` adds for spreadsheets
+    /// Remove an apostrophe before =, +, - or @, as for an export that a spreadsheet has saved again
+    #[arg(long, conflicts_with = "no_formula_escape")]
+    pub formula_escape: bool,
+    /// Keep such an apostrophe, as for a file from another program
     #[arg(long)]
     pub no_formula_escape: bool,
 }
@@ -183,7 +186,7 @@ impl Import {
         bar: &ProgressBar,
         writer: &mut Writer,
     ) -> Result<(), Failure> {
-        let mut session = Session::open(&self.api).await?;
+        let mut session = Session::open_for_tool(&self.api).await?;
         let table = table_in_sql(&self.table, &self.database);
         // Zero dates and an AUTO_INCREMENT value of 0 must survive a round trip.
         let settings = format!(

@@ -5,6 +5,8 @@ use std::io::BufRead;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 use twofold_proto::limits::VALUE_BYTES_MAX;
 
+use super::formula::Marks;
+
 /// Bytes of one record. The largest value fits in hexadecimal.
 const RECORD_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 /// Fields of one record, which is the most that a spreadsheet has.
@@ -22,6 +24,8 @@ pub struct Record {
     pub line: u64,
     pub last_line: u64,
     pub fields: Vec<Field>,
+    /// Whether an export has [marked](super::formula) it as having escaped formulas.
+    pub is_marked: bool,
 }
 
 pub struct Records<R> {
@@ -30,20 +34,22 @@ pub struct Records<R> {
     /// Whether spaces after a delimiter are ignored.
     pub is_padded: bool,
     lines: LineCounter,
+    marks: Marks,
     buffer: Vec<u8>,
 }
 
 /// Counts LF, CRLF and CR.
 struct LineCounter {
     line: u64,
-    after_cr: bool,
+    /// The latest byte.
+    last: Option<u8>,
 }
 
 impl LineCounter {
     fn pass(&mut self, bytes: &[u8]) {
         for &byte in bytes {
-            self.line += u64::from(byte == b'\r' || byte == b'\n' && !self.after_cr);
-            self.after_cr = byte == b'\r';
+            self.line += u64::from(byte == b'\r' || byte == b'\n' && self.last != Some(b'\r'));
+            self.last = Some(byte);
         }
     }
 }
@@ -51,8 +57,8 @@ impl LineCounter {
 impl<R: BufRead> Records<R> {
     pub fn new(input: R, delimiter: u8) -> Records<R> {
         let (parser, lines) =
-            (ReaderBuilder::new().delimiter(delimiter).build(), LineCounter { line: 1, after_cr: false });
-        Records { input, parser, is_padded: false, lines, buffer: vec![0; 16 << 10] }
+            (ReaderBuilder::new().delimiter(delimiter).build(), LineCounter { line: 1, last: None });
+        Records { input, parser, is_padded: false, lines, marks: Marks::default(), buffer: vec![0; 16 << 10] }
     }
 
     /// The next record. Lines without any character are skipped.
@@ -69,7 +75,8 @@ impl<R: BufRead> Records<R> {
             room -= field.text.len();
             fields.push(field);
             if let Some(last_line) = last_line {
-                return Ok(Some(Record { line, last_line, fields }));
+                let is_marked = self.marks.pass(&fields, self.lines.last);
+                return Ok(Some(Record { line, last_line, fields, is_marked }));
             }
         }
         Err(format!("line {line}: more than {FIELDS_MAX} fields"))

@@ -24,7 +24,8 @@ impl Default for Recorder {
 impl Recorder {
     pub fn push(&mut self, record: &Record) -> Result<(), String> {
         let fields: Vec<_> = record.fields.iter().map(|field| (&field.text, field.is_quoted)).collect();
-        serde_json::to_writer(&mut self.0, &(record.line, record.last_line, fields)).map_err(failed)?;
+        serde_json::to_writer(&mut self.0, &(record.line, record.last_line, fields, record.is_marked))
+            .map_err(failed)?;
         self.0.write_all(b"\n").map_err(failed)
     }
 
@@ -40,8 +41,9 @@ pub struct Replay(Lines<BufReader<SpooledTempFile>>);
 impl Replay {
     pub fn read(&mut self) -> Result<Option<Record>, String> {
         let Some(text) = self.0.next().transpose().map_err(failed)? else { return Ok(None) };
-        let (line, last_line, fields): (_, _, Vec<_>) = serde_json::from_str(&text).map_err(failed)?;
+        let (line, last_line, fields, is_marked): (_, _, Vec<_>, _) =
+            serde_json::from_str(&text).map_err(failed)?;
         let fields = fields.into_iter().map(|(text, is_quoted)| Field { text, is_quoted }).collect();
-        Ok(Some(Record { line, last_line, fields }))
+        Ok(Some(Record { line, last_line, fields, is_marked }))
     }
 }

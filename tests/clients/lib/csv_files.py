@@ -56,7 +56,7 @@ def test_every_type_survives_a_round_trip():
           ST_GeomFromText('GEOMETRYCOLLECTION(POINT(3 4))'), 7);
         INSERT INTO shapes (s) VALUES ('b'), ('c'), ('d');
         CREATE TABLE shapes_copy LIKE shapes;
-        CREATE TABLE bare (s VARCHAR(5)); INSERT INTO bare VALUES (NULL), (''), (' '), (NULL);
+        CREATE TABLE bare (s VARCHAR(5)); INSERT INTO bare VALUES (NULL), (''), (' '), (NULL), ('@a');
         CREATE TABLE bare_copy LIKE bare""")
     for table, options in [
         ("every", []),
@@ -73,8 +73,32 @@ def test_every_type_survives_a_round_trip():
 
 def test_text_is_never_exported_as_a_formula():
     query = r"SELECT '=1+1' AS `@a`, '-5' AS b, -5 AS c, '\'+x' AS d, 'it''s' AS e, NULL AS f, '' AS g"
-    assert done("export", "--query", query) == '"\'@a",b,c,d,e,f,g\n"\'=1+1","\'-5",-5,"\'\'+x",it\'s,,""\n'
+    assert done("export", "--query", query) == '"\'@a",b,c,d,e,f,g\n"\'=1+1","\'-5",-5,"\'\'+x",it\'s,,""\r\n'
     assert done("export", "--query", "SELECT '=1' AS a", "--no-formula-escape") == "a\n=1\n"
+
+
+def test_an_apostrophe_is_removed_only_from_marked_rows():
+    sql("CREATE TABLE signs (id INT PRIMARY KEY, note TEXT)")
+    cell = "'+' means more"
+    for data, line in [
+        (f"id,note\n1,{cell}\n", 2),
+        (f'id,note\r\n1,"{cell}"\r\n', 2),
+        (f'id,note\n2,plain\r\n1,"{cell}"\r\n', 3),
+        (done("export", "--query", "SELECT 2 AS id, '=1' AS note") + f'1,"{cell}"\n', 3),
+    ]:
+        error = failed("import", "files.signs", "-", data=data)
+        assert all(part in error for part in [f"line {line}, column `note`", " --formula-escape", "--no-formula-escape"]), error
+    for option, expected in ("--no-formula-escape", cell), ("--formula-escape", cell[1:]):
+        done("import", "files.signs", "-", "--on-duplicate", "update", option, data=f"id,note\n1,{cell}\n")
+        assert sql("SELECT note FROM signs").splitlines()[-1] == expected
+
+
+def test_export_and_scan_omit_nothing():
+    sql("CREATE TABLE whole (id INT PRIMARY KEY, secret INT INVISIBLE, twice INT AS (2 * id) INVISIBLE)")
+    data = "id,secret\n" + "".join(f"{number},{-number}\n" for number in range(250))
+    done("import", "files.whole", "-", data=data)
+    assert done("export", "files.whole") == data
+    assert [done("scan", "files.whole", *limit).count("\n") for limit in ([], ["--limit", "7"])] == [250, 7]
 
 
 def test_files_are_read_as_people_save_them():
