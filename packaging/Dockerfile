@@ -10,7 +10,7 @@ FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 # A new volume takes its owner from the directory.
 RUN useradd --system --uid 999 --user-group --no-create-home twofold \
-    && install -d -o twofold -g twofold /var/lib/twofold
+    && install -d -o twofold -g twofold /var/lib/twofold /etc/twofold/certs
 COPY --from=build /out/ /usr/local/bin/
 USER twofold
 CMD ["twofold", "--help"]

@@ -1,8 +1,8 @@
 # A management node, two data nodes and an API node on one machine: docker compose -f packaging/compose.yaml up --build
 #
-# Their network is their own, and their ports are open to this machine alone: so they do without certificates (docs/operating/security.md), and
-# clients of gRPC and memcached need not say who they are. SQL's root may come from the API node's own container alone. Others need a user:
+# All nodes use TLS (docs/operating/security.md). SQL clients need a user, and other clients need TLS too:
 #   docker compose -f packaging/compose.yaml exec api1 twofold sql -e "CREATE USER me IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO me"
+#   docker compose -f packaging/compose.yaml cp api1:/etc/twofold/certs/client .
 name: twofold
 
 x-node: &node
@@ -11,24 +11,37 @@ x-node: &node
   stop_grace_period: 2m
   ulimits:
     nofile: 65536
-  environment:
-    TWOFOLD_MGM: mgm1
-    TWOFOLD_API: api1
-    TWOFOLD_INSECURE: "true"
+
+x-environment: &environment
+  TWOFOLD_MGM: mgm1
+  TWOFOLD_API: api1
 
 # What depends on another is stopped before it: so data nodes can still tell why they leave.
 services:
-  mgm1:
-    <<: *node
+  # Issues or renews the certificates, and exits.
+  certs:
+    image: twofold
     # Here alone: builds of several services would all make the same image at once, which Docker refuses.
     build:
       context: ..
       dockerfile: packaging/Dockerfile
+    command: twofold certs --dir /etc/twofold/certs init /etc/twofold/twofold.toml
+    volumes:
+      - ./twofold.toml:/etc/twofold/twofold.toml:ro
+      - certs:/etc/twofold/certs
+
+  mgm1:
+    <<: *node
+    depends_on:
+      certs:
+        condition: service_completed_successfully
+    environment: {<<: *environment, TWOFOLD_TLS: /etc/twofold/certs/mgm1}
     command: twofold-mgmnode --id 1 --config /etc/twofold/twofold.toml --dir /var/lib/twofold
     volumes:
       - ./twofold.toml:/etc/twofold/twofold.toml:ro
+      - certs:/etc/twofold/certs:ro
       - mgm1:/var/lib/twofold
-    # The web console.
+    # The web console, for a browser with the client certificate.
     ports: ["127.0.0.1:1188:1188"]
     healthcheck: &often
       test: twofold show
@@ -39,8 +52,9 @@ services:
   data1:
     <<: *node
     depends_on: [mgm1]
+    environment: {<<: *environment, TWOFOLD_TLS: /etc/twofold/certs/data1}
     command: twofold-datanode --id 11 --dir /var/lib/twofold
-    volumes: ["data1:/var/lib/twofold"]
+    volumes: ["certs:/etc/twofold/certs:ro", "data1:/var/lib/twofold"]
     healthcheck:
       <<: *often
       test: twofold show | grep -q '^data1 .* up '
@@ -48,8 +62,9 @@ services:
   data2:
     <<: *node
     depends_on: [mgm1]
+    environment: {<<: *environment, TWOFOLD_TLS: /etc/twofold/certs/data2}
     command: twofold-datanode --id 12 --dir /var/lib/twofold
-    volumes: ["data2:/var/lib/twofold"]
+    volumes: ["certs:/etc/twofold/certs:ro", "data2:/var/lib/twofold"]
     healthcheck:
       <<: *often
       test: twofold show | grep -q '^data2 .* up '
@@ -57,15 +72,18 @@ services:
   api1:
     <<: *node
     depends_on: [data1, data2]
+    environment: {<<: *environment, TWOFOLD_TLS: /etc/twofold/certs/api1}
     command: twofold-apinode --id 21
+    volumes: ["certs:/etc/twofold/certs:ro"]
     # gRPC, memcached, SQL, metrics. For Redis and HTTP, enable their ports in twofold.toml, and add "127.0.0.1:6379:6379" and
-    # "127.0.0.1:4406:4406". Their clients need no login either.
+    # "127.0.0.1:4406:4406".
     ports: ["127.0.0.1:50051:50051", "127.0.0.1:11211:11211", "127.0.0.1:3306:3306", "127.0.0.1:9464:9464"]
     healthcheck:
       <<: *often
       test: twofold table list
 
 volumes:
+  certs:
   mgm1:
   data1:
   data2:

@@ -138,7 +138,7 @@ fn own_fault(peer: Peer, own: Option<&Path>) -> Option<String> {
     match own {
         None if peer == Peer::Management => Some(
             "if the cluster uses TLS, specify --tls DIR, a directory created by `twofold certs`; if it has a secret, specify \
-             --secret-file FILE"
+             --secret-file FILE; if it has neither, run this command as the nodes' Unix user or as root"
                 .into(),
         ),
         None => {

@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::{
     time::{FormatTime, SystemTime},
 };
 
-use crate::tls::Stream;
+use crate::{Origin, tls::Stream};
 
 /// Longer texts are cut, so that a client cannot fill the disk with a few requests.
 pub const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -24,19 +24,22 @@ const NAME_BYTES_MAX: usize = 512;
 /// The file, and this node's ID.
 static LOG: OnceLock<(PathBuf, u16)> = OnceLock::new();
 
-/// The client of a management node.
+/// The client of a management node or of a metrics port.
 #[derive(Clone, Debug, Default)]
 pub struct Peer {
     /// `None` if the connection has already ended.
     pub address: Option<SocketAddr>,
     /// The name in its certificate.
     pub name: Option<String>,
+    /// Whether it is another Unix user of this machine, and has no certificate.
+    pub is_other_user: bool,
 }
 
 impl Peer {
     /// The other end of a connection.
     pub fn of(stream: &Stream) -> Peer {
-        Peer { address: stream.socket().peer_addr().ok(), name: stream.peer_name() }
+        let is_other_user = !stream.is_certified() && Origin::of(stream.socket()) == Origin::OtherUser;
+        Peer { address: stream.socket().peer_addr().ok(), name: stream.peer_name(), is_other_user }
     }
 }
 

@@ -6,6 +6,7 @@ use tokio::net::TcpStream;
 use twofold_proto::{access::Grant, config::Address, figure::Figure};
 
 use crate::{
+    Origin,
     http::HTTP,
     secret::{self, Secret},
     tls::{CERTIFICATE, Duplex, HANDSHAKE, Identity, Stream},
@@ -133,7 +134,7 @@ impl Credentials {
         self.are_given() && self.mode == AuthMode::Require
     }
 
-    /// Whether peers without any credentials are accepted.
+    /// Whether peers without any credentials are accepted, except for other users of this machine.
     pub(crate) fn are_optional(&self) -> bool {
         match self.mode {
             AuthMode::Require => self.identity.is_none() && self.secret.is_none(),
@@ -141,7 +142,7 @@ impl Credentials {
         }
     }
 
-    /// Whether links on one machine may use a Unix socket, which has no authentication.
+    /// Whether links on one machine may use a Unix socket, which checks only the peer's Unix user.
     pub(crate) fn are_absent(&self) -> bool {
         self.identity.is_none() && self.secret.is_none()
     }
@@ -149,7 +150,13 @@ impl Credentials {
     /// Whether an HTTP client that has sent this password may change the cluster. HTTP ports do not ask for the secret themselves.
     #[doc(hidden)]
     pub fn permit_changes(&self, password: &[u8]) -> bool {
-        self.are_optional() || self.secret.as_ref().is_none_or(|secret| secret.is(password))
+        self.are_optional() || self.secret.is_none() || self.is_secret(password)
+    }
+
+    /// Whether the process has a secret, and this is it.
+    #[doc(hidden)]
+    pub fn is_secret(&self, password: &[u8]) -> bool {
+        self.secret.as_ref().is_some_and(|secret| secret.is(password))
     }
 
     /// Checks that a process may listen at this address. Beyond its own machine it must authenticate its peers, unless it is `insecure`.
@@ -245,15 +252,18 @@ impl Credentials {
                 stream.set_nodelay(true)?;
                 secret.challenge(stream).await.map(|()| true)
             }
-            _ => Ok(self.are_optional()),
+            _ => Ok(self.are_optional() && Origin::of(stream) != Origin::OtherUser),
         }
     }
 
     /// The reason given to a client that [`Credentials::challenge`] has not admitted.
     pub(crate) fn demand(&self) -> &'static str {
-        match self.require_tls() {
-            true => "this cluster requires TLS: pass --tls with a certificate from its authority",
-            false => "this cluster requires its secret: pass --secret-file",
+        if self.require_tls() {
+            "this cluster requires TLS: pass --tls with a certificate from its authority"
+        } else if self.secret.is_some() {
+            "this cluster requires its secret: pass --secret-file"
+        } else {
+            "on the node's machine, only its own Unix user and root may connect without --tls or --secret-file"
         }
     }
 

@@ -105,6 +105,20 @@ pub fn is_addressed_to(headers: &HeaderMap, is_own: impl Fn(&str) -> bool) -> bo
     })
 }
 
+/// Whether a request that [`serve`] has received is from another Unix user of this machine, without a certificate.
+pub fn is_from_other_user<T>(request: &Request<T>) -> bool {
+    request.extensions().get::<Peer>().is_none_or(|peer| peer.is_other_user)
+}
+
+/// The response to such a request, if it is for more than health or metrics.
+pub fn refuse_other_user() -> Response<Body> {
+    answer(
+        StatusCode::FORBIDDEN,
+        TEXT,
+        "on the node's machine, only its own Unix user and root may use this page\n",
+    )
+}
+
 /// Answers requests until it is dropped.
 pub async fn serve<F>(
     clients: impl Into<Clients>,

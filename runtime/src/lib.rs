@@ -34,6 +34,7 @@ pub mod mailbox;
 pub mod memory;
 pub mod metrics;
 mod network;
+mod origin;
 pub mod panics;
 mod pipe;
 mod queue;
@@ -68,6 +69,8 @@ pub use listener::Listener;
 pub use local::uses_unix_socket;
 pub use mailbox::Mailbox;
 pub use metrics::Metrics;
+#[doc(hidden)]
+pub use origin::Origin;
 pub use tls::Credentials;
 #[doc(hidden)]
 pub use trunk::{fan_out::covered_nodes as fanned_out_nodes, fuzz as fuzz_trunk, is_shared as uses_trunk};

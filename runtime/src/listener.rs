@@ -23,7 +23,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    Directory,
+    Directory, Origin,
     handshake::{HANDSHAKE_TIMEOUT, prepare, read_block},
     http::HTTP,
     local,
@@ -222,7 +222,7 @@ impl Listener {
             if let Some(grant) = grant {
                 return Err(io::Error::other(grant.denial("call management commands").text));
             }
-            // Browsers and Prometheus cannot prove the secret. What they can read is public without TLS.
+            // Browsers and Prometheus cannot prove the secret. Metrics are public without TLS.
             if !is_admitted && protocol != HTTP {
                 return Err(io::Error::other(self.credentials.demand()));
             }
@@ -237,8 +237,7 @@ impl Listener {
         prepare(stream.socket())?;
         let hello = read_hello(&mut stream).await?;
         if !is_admitted {
-            let reason = self.credentials.demand().into();
-            refuse(&mut stream.into_arrival()?, &HelloReply::Refused { temporary: false, reason });
+            refuse(&mut stream.into_arrival()?, &self.demand());
         } else if let Some(grant) =
             grant.filter(|_| hello.to.worker == WorkerId::RELAY && !self.credentials.require_tls())
         {
@@ -254,10 +253,20 @@ impl Listener {
         Ok(())
     }
 
+    fn demand(&self) -> HelloReply {
+        HelloReply::Refused { temporary: false, reason: self.credentials.demand().into() }
+    }
+
     async fn admit_local(&self, mut stream: UnixStream) -> io::Result<()> {
         local::prepare(&stream)?;
         let hello = read_hello(&mut stream).await?;
-        self.doors.enter(Arrival::Plain(stream.into_std()?.into()), hello);
+        let origin = Origin::of_user(stream.peer_cred()?.uid());
+        let mut arrival = Arrival::Plain(stream.into_std()?.into());
+        if origin == Origin::Owner {
+            self.doors.enter(arrival, hello);
+        } else {
+            refuse(&mut arrival, &self.demand());
+        }
         Ok(())
     }
 }

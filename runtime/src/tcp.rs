@@ -17,6 +17,7 @@ use crate::resolver;
 
 /// The `LISTEN` state in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
+const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 
 /// Connects to `host:port`. Each of its addresses is tried for `patience`; name resolution does not count.
 ///
@@ -61,8 +62,30 @@ pub enum Occupant {
 
 /// The longest-lasting occupant of any of these local addresses; `None` if `/proc` is unavailable.
 pub fn occupant(addresses: &[SocketAddr]) -> Option<Occupant> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    tables.iter().filter_map(|table| Some(find_occupant(&fs::read_to_string(table).ok()?, addresses))).min()
+    TABLES.iter().filter_map(|table| Some(find_occupant(&fs::read_to_string(table).ok()?, addresses))).min()
+}
+
+/// A socket in the kernel's tables. Its inode is 0 once no process has it open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Entry {
+    pub uid: u32,
+    pub inode: u64,
+}
+
+/// The socket with these [`canonical`] addresses, according to `/proc`.
+pub(crate) fn find_connection(local: SocketAddr, remote: SocketAddr) -> Option<Entry> {
+    let entry = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let address = |place: usize| parse_address(fields.get(place)?).map(canonical);
+        let entry = Entry { uid: fields.get(7)?.parse().ok()?, inode: fields.get(9)?.parse().ok()? };
+        ((address(1)?, address(2)?) == (local, remote)).then_some(entry)
+    };
+    TABLES.iter().find_map(|table| fs::read_to_string(table).ok()?.lines().find_map(entry))
+}
+
+/// The address without an IPv6 scope, and as IPv4 if it is mapped from that.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// `/proc` prints an address as hexadecimal 32-bit words in native byte order.

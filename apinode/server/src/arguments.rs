@@ -119,8 +119,8 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
-    /// Allow listening on non-loopback addresses without a certificate, and give unauthenticated gRPC, HTTP,
-    /// Redis and memcached clients full access
+    /// Allow listening on non-loopback addresses without a certificate, and passwords without TLS. While root has no
+    /// password, gRPC, HTTP, Redis and memcached clients on other machines have full access
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 

@@ -262,7 +262,7 @@ impl Frontend for Thread {
             }
             let known = if connection.input().first() == Some(&REQUEST_MAGIC) {
                 connection = binary_connection(std::mem::take(connection.input()));
-                match self.access.authenticate(None, Way::of(&stream)?, &memory).await {
+                match self.access.authenticate(None, Way::of_cache(&stream)?, &memory).await {
                     Ok(known) => Some((known, Seat::default())),
                     Err(_) => self.log_in_by_sasl(&mut stream, connection.input(), &memory).await?,
                 }
@@ -447,7 +447,7 @@ impl Thread {
         input: &mut Vec<u8>,
         memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
-        let way = Way::of(stream)?;
+        let way = Way::of_cache(stream)?;
         let silent = match self.access.authenticate(None, way, memory).await {
             Ok(known) => Some(known),
             Err(error) if error.code == ErrorCode::NotKnown => None,
@@ -500,7 +500,7 @@ impl Thread {
         input: &mut Vec<u8>,
         memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
-        let way = Way::of(stream)?;
+        let way = Way::of_cache(stream)?;
         loop {
             let (mut out, mut session) = (Vec::new(), None);
             let next = sasl::negotiate(input, &mut out);
@@ -716,7 +716,7 @@ fn slow(connection: &Connection, stream: &Stream, results: &Results) -> Slow {
         peer: stream.socket().peer_addr().ok(),
         what: counted.join(", "),
         operations: Some(results.iter().count() as u64),
-        error: results.iter().find_map(Result::err).map(|failure| failure.error.to_string()),
+        error: results.iter().find_map(Result::err).map(|failure| failure.error.code.to_string()),
         ..Slow::default()
     }
 }

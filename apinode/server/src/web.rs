@@ -1,7 +1,7 @@
 //! The metrics port: `/metrics`, `/health`, the reports that the web console reads, and requests of other nodes.
 //!
-//! SQL privileges do not apply here. A client of this port has a cluster certificate or, without TLS, is on the network
-//! that the nodes themselves trust.
+//! SQL privileges do not apply here. A reader of the reports has a cluster certificate or, without TLS, is the node's own Unix
+//! user or on the network that the nodes themselves trust.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ use twofold_client::handle::Handle;
 use twofold_proto::{error::ErrorCode, message::Subject};
 use twofold_runtime::{
     Credentials, Metrics,
-    http::{Body, JSON, TEXT, answer, health, is_addressed_to},
+    http::{Body, JSON, TEXT, answer, health, is_addressed_to, is_from_other_user, refuse_other_user},
     scrape,
 };
 
@@ -104,6 +104,9 @@ impl Web {
                 }
                 Some(sql) => Ok(json!(sql.own_clients().await)),
             },
+            (_, "/tables" | "/statements" | "/locks") if is_from_other_user(&request) => {
+                return refuse_other_user();
+            }
             (_, "/tables" | "/statements" | "/locks") if !is_trusted => {
                 return answer(
                     StatusCode::FORBIDDEN,

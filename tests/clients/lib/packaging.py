@@ -40,7 +40,7 @@ class Machine:
 
     def environment(self, given):
         own = {"mgm1": self.mgm, "api1": self.api}
-        given = {name: own.get(value, value) for name, value in given.items()}
+        given = {name: own.get(value, value).replace("/etc/", f"{self.directory}/etc/") for name, value in given.items()}
         return {**os.environ, "PATH": f"{BIN}:{os.environ['PATH']}", **given}
 
     def start(self, name, command, environment):
@@ -123,11 +123,17 @@ def test_one_cargo_package_has_every_program_and_its_dependencies():
 def test_nodes_start_as_the_composition_says():
     with open("packaging/compose.yaml") as file:
         services = yaml.safe_load(file)["services"]
+    assert "insecure" not in json.dumps(services).lower()
     with tempfile.TemporaryDirectory() as directory, Machine(directory) as machine:
+        machine.start("certs", services.pop("certs")["command"], {})
+        assert machine.processes.pop("certs").wait(PATIENCE) == 0
         for name, service in services.items():
             assert name == "api1" or f"{name}:/var/lib/twofold" in service["volumes"]
+            assert "certs:/etc/twofold/certs:ro" in service["volumes"]
             machine.start(name, service["command"], service["environment"])
         machine.serves(service["environment"])
+        anonymous = machine.environment({"TWOFOLD_MGM": "mgm1"})
+        assert subprocess.run([f"{BIN}/twofold", "show"], env=anonymous, capture_output=True).returncode
         healthy = lambda service: subprocess.run(
             service["healthcheck"]["test"], shell=True, env=machine.environment(service["environment"]), capture_output=True
         )

@@ -17,7 +17,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     schema::Schema,
 };
-use twofold_runtime::{audit, panics::contain, tls::Stream};
+use twofold_runtime::{Origin, audit, panics::contain, tls::Stream};
 
 use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
@@ -36,6 +36,9 @@ pub struct Way {
     pub is_encrypted: bool,
     /// And with a certificate of the cluster's authority, which lets do anything.
     pub is_certified: bool,
+    pub(crate) origin: Origin,
+    /// Whether its protocol is Redis or memcached, which reach only their own data.
+    pub(crate) is_cache: bool,
 }
 
 impl Way {
@@ -48,7 +51,14 @@ impl Way {
             peer: stream.socket().peer_addr()?,
             is_encrypted: stream.is_encrypted(),
             is_certified: stream.is_certified(),
+            origin: Origin::of(stream.socket()),
+            is_cache: false,
         })
+    }
+
+    /// The same for a connection to the Redis or memcached port.
+    pub(crate) fn of_cache(stream: &Stream) -> std::io::Result<Way> {
+        Ok(Way { is_cache: true, ..Way::of(stream)? })
     }
 }
 
@@ -148,8 +158,7 @@ impl Access {
         Principal { identity, share, handle: self.handle.clone(), durability: None, watch, signer }
     }
 
-    /// Authenticates a client. A local one without credentials is `root`, unless that has a password. The result follows later
-    /// changes of the account, and charges memory to `connection`.
+    /// Authenticates a client. The result follows later changes of the account, and charges memory to `connection`.
     pub(crate) async fn authenticate(
         &self,
         login: Option<Login>,
@@ -206,7 +215,6 @@ impl Access {
         }
         match &login {
             _ if way.is_certified => return Ok(self.root()),
-            None if settings.insecure => return Ok(self.root()),
             Some(_) if !way.is_encrypted && !is_local && !settings.insecure => {
                 return refused("TLS is required to send a password");
             }

@@ -14,6 +14,7 @@ use std::{
 
 pub(crate) use twofold_apinode::sql::runner::SYSTEM_DATABASE;
 use twofold_apinode::sql::{account::LOCALHOST, wire::password::StoredPassword};
+use twofold_runtime::Origin;
 
 use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
 
@@ -26,7 +27,7 @@ pub struct Settings {
     pub certificate: Option<Arc<Certificate>>,
     /// Nobody comes without TLS.
     pub require_tls: bool,
-    /// Clients of gRPC and memcached who do not say who they are may do anything, wherever they come from.
+    /// Outside SQL, passwords need no TLS, and other machines need no credentials while `root` has no password.
     pub insecure: bool,
 }
 
@@ -72,6 +73,11 @@ impl HasAuthenticator for Authenticator {
 pub(crate) fn host(peer: SocketAddr) -> String {
     let address = peer.ip().to_canonical();
     if address.is_loopback() { LOCALHOST.to_owned() } else { address.to_string() }
+}
+
+/// Whether a client may log in to an account that has no password.
+pub(crate) fn is_local_owner(peer: SocketAddr, origin: Origin) -> bool {
+    peer.ip().to_canonical().is_loopback() && origin == Origin::Owner
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

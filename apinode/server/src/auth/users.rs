@@ -1,7 +1,12 @@
-//! Users. They are rows of `mysql.user`, so all API nodes know them at once. `root` is there without a row, too: from this
-//! machine and without a password, or from everywhere with that of a file.
+//! Users. They are rows of `mysql.user`, so all API nodes know them at once. `root` is there without a row, too: for the
+//! node's own Unix user and without a password, or from everywhere with that of a file.
 
-use std::{net::SocketAddr, ops::Bound, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
 
 use twofold_apinode::{
     request,
@@ -23,11 +28,12 @@ use twofold_proto::{
     operation::{Columns, Operation, OperationKind},
     value::{Value, ValueRef},
 };
+use twofold_runtime::Origin;
 
 use super::{
     Authenticator,
     access::{Login, Principal, Way},
-    host,
+    host, is_local_owner,
     logins::{AccountWatch, Disconnect},
 };
 
@@ -43,16 +49,29 @@ pub(super) async fn identify(
 ) -> Result<Principal, Error> {
     let is_silent = login.is_none();
     let (name, password) = login.unwrap_or_else(|| (ROOT.into(), Vec::new()));
-    let found = match auth.find_user(handle, &name, way.peer).await {
-        Ok(found) => found,
-        Err(SqlError { failure: Some(failure), .. }) => return Err(failure.error.clone()),
-        Err(error) => return Err(Error::new(ErrorCode::Internal, error.to_string())),
+    let find = async |peer| match auth.find_user(handle, &name, peer).await {
+        Ok(found) => Ok(found),
+        Err(SqlError { failure: Some(failure), .. }) => Err(failure.error.clone()),
+        Err(error) => Err(Error::new(ErrorCode::Internal, error.to_string())),
     };
+    let mut found = find(way.peer).await?;
+    // Like Redis and memcached themselves, their ports serve all local users until a password is set.
+    let is_guest = way.is_cache && name == ROOT;
+    let is_open = is_silent && auth.settings.insecure && (is_guest || way.origin != Origin::OtherUser);
+    // The password of either account stops the client.
+    if is_open && found.as_ref().is_none_or(|user| user.password.is_none()) {
+        found = find((Ipv4Addr::LOCALHOST, 0).into()).await?;
+    }
+    let is_trusted =
+        || is_open || is_local_owner(way.peer, if is_guest { Origin::Owner } else { way.origin });
     let knows = |stored: &StoredPassword| stored.is(&password);
-    let said = Account::new(name, host(way.peer));
-    let user = found.filter(|user| user.admits(way.peer, way.is_encrypted, !password.is_empty(), knows));
+    let said = Account::new(&*name, host(way.peer));
+    let user = found.filter(|user| user.admits(is_trusted, way.is_encrypted, !password.is_empty(), knows));
     let user = user.ok_or_else(|| {
         let text = match is_silent {
+            true if way.origin == Origin::OtherUser && !way.is_cache => {
+                "authentication required for other Unix users than the API node's".into()
+            }
             true => format!("authentication required for connections from {}", host(way.peer)),
             false => format!("authentication failed for user {said}"),
         };

@@ -224,7 +224,7 @@ impl Frontend for Thread {
         // Pools open connections long before they use them.
         stream.readable().await?;
         let stream = timeout(HANDSHAKE_TIME, self.access.accept(stream, b"redis")).await??;
-        let way = Way::of(&stream)?;
+        let way = Way::of_cache(&stream)?;
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let client = self.server.clients.add(way, stream.socket().local_addr()?, task);
         let memory = crate::memory::connect(Self::NAME, Some(client.id), way.peer, stream.peer_name());

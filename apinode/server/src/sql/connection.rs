@@ -34,7 +34,7 @@ use twofold_apinode::sql::{
 };
 use twofold_proto::error::Error;
 use twofold_runtime::panics::{Panicked, contain};
-use twofold_runtime::{Clock, alarm::Alarm, audit};
+use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
 
 use super::{
     Presence, Thread,
@@ -43,7 +43,7 @@ use super::{
     tls::{self, Tls},
 };
 use crate::auth::{
-    host,
+    host, is_local_owner,
     limits::{Seat, Share},
 };
 use crate::memory::{self, PartialRequest};
@@ -319,11 +319,16 @@ impl Connection {
         }
         let (has_tls, has_password) = (self.tls.is_some(), !login.is_without_password());
         let knows = |password: &StoredPassword| password.accepts(method, &self.nonce, &login.answer);
-        let allowed = |user: &User| user.admits(peer, has_tls, has_password, knows);
+        let origin = || Origin::of(&self.stream);
+        let allowed =
+            |user: &User| user.admits(|| is_local_owner(peer, origin()), has_tls, has_password, knows);
         let Some(user) = user.filter(allowed) else {
             let using = if login.is_without_password() { "NO" } else { "YES" };
             let who = Account::new(login.user, host(peer));
-            let text = format!("Access denied for user {who} (using password: {using})");
+            let mut text = format!("Access denied for user {who} (using password: {using})");
+            if !has_password && origin() == Origin::OtherUser {
+                text += "; other Unix users than the API node's need an account with a password";
+            }
             return Err(SqlError::new(codes::ACCESS_DENIED, text).into());
         };
         if user.is_locked {

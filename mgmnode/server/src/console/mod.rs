@@ -30,7 +30,10 @@ use twofold_mgmnode::status::{NodeKind, web_addresses};
 use twofold_proto::config::ClusterConfig;
 use twofold_runtime::{
     Credentials,
-    http::{Body, CLIENT_TIME_MAX, JSON, TEXT, answer, health, is_addressed_to},
+    http::{
+        Body, CLIENT_TIME_MAX, JSON, TEXT, answer, health, is_addressed_to, is_from_other_user,
+        refuse_other_user,
+    },
 };
 
 use self::reports::{ApiNodes, Reports};
@@ -105,9 +108,14 @@ impl Console {
 
     /// Answers a request that is not for the metrics.
     pub async fn answer(self, request: Request<Incoming>) -> Response<Body> {
+        let password = password(request.headers()).unwrap_or_default();
+        let is_excluded = is_from_other_user(&request) && !self.credentials.is_secret(&password);
         let (request, body) = request.into_parts();
         let (path, query) = (request.uri.path(), request.uri.query());
         let mut response = match (&request.method, path) {
+            (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
+            _ if is_excluded && self.credentials.secret_file().is_some() => demand_secret(),
+            _ if is_excluded => refuse_other_user(),
             (&Method::POST, "/restart" | "/rebalance" | "/kill")
                 if !is_own_page(&request.headers, &self.hosts) =>
             {
@@ -116,20 +124,15 @@ impl Console {
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
             (&Method::POST, "/restart" | "/rebalance" | "/kill")
-                if !self.credentials.permit_changes(&password(&request.headers).unwrap_or_default()) =>
+                if !self.credentials.permit_changes(&password) =>
             {
-                let text = "Log in with any user name, and with the cluster secret as the password.";
-                let mut response = answer(StatusCode::UNAUTHORIZED, TEXT, text);
-                let challenge = HeaderValue::from_static("Basic realm=\"Twofold cluster secret\"");
-                response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-                response
+                demand_secret()
             }
             (&Method::POST, "/restart") => self.called_by(&request).restart(query).await,
             (&Method::POST, "/rebalance") => self.called_by(&request).rebalance(query, body).await,
             (&Method::POST, "/kill") => self.called_by(&request).kill(query).await,
             (&Method::GET, "/groups") => self.groups().await,
             (&Method::GET, "/events") => self.events(),
-            (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
             (_, "/tables" | "/statements" | "/locks" | "/load")
                 if !self.may_read_reports(&request.headers) =>
             {
@@ -203,6 +206,14 @@ impl Console {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response
     }
+}
+
+fn demand_secret() -> Response<Body> {
+    let text = "Log in with any user name, and with the cluster secret as the password.";
+    let mut response = answer(StatusCode::UNAUTHORIZED, TEXT, text);
+    let challenge = HeaderValue::from_static("Basic realm=\"Twofold cluster secret\"");
+    response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    response
 }
 
 /// The password of Basic authentication (RFC 7617).

@@ -9,7 +9,7 @@ use crate::{
     value::Datum,
     wire::password::StoredPassword,
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 use twofold_proto::{
     schema::{Column, ColumnType, Index, Table},
     value::Value,
@@ -58,7 +58,7 @@ pub struct User {
     pub account: Account,
     /// Random, to tell the account from a dropped one of the same name. 0 for `root@localhost` and rows older than the column.
     pub id: u64,
-    /// Without one it may come from this machine alone.
+    /// Without one, only trusted clients can log in; see [`User::admits`].
     pub password: Option<StoredPassword>,
     pub require_tls: bool,
     /// A locked account cannot log in. Its open connections stay.
@@ -116,17 +116,17 @@ impl User {
         self.roles.activate(&self.grants, &RoleChoice::Default)
     }
 
-    /// Whether somebody is this user who comes from there, with TLS or without, and says a password or none.
+    /// Whether a client can log in as this user. An account without a password is only for a client that `is_trusted`.
     pub fn admits(
         &self,
-        peer: SocketAddr,
+        is_trusted: impl FnOnce() -> bool,
         has_tls: bool,
         has_password: bool,
         knows: impl FnOnce(&StoredPassword) -> bool,
     ) -> bool {
         let is_known = match &self.password {
             Some(password) => knows(password),
-            None => peer.ip().to_canonical().is_loopback() && !has_password,
+            None => !has_password && is_trusted(),
         };
         is_known && (has_tls || !self.require_tls)
     }
