@@ -12,6 +12,7 @@ mod local;
 mod log;
 mod mysql;
 mod nodes;
+mod passwords;
 mod probe;
 mod redis;
 mod replication;
@@ -326,7 +327,9 @@ fn main() -> ExitCode {
         return code;
     }
     twofold_docgen::run_if_requested::<Arguments>();
+    twofold_runtime::files::create_privately();
     let arguments = Arguments::parse();
+    passwords::hide_in_process_list();
     match run(arguments) {
         Ok(code) => code,
         Err(Failure(text)) => {

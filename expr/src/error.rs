@@ -891,6 +891,14 @@ impl SqlError {
     }
 }
 
+impl SqlError {
+    /// Its codes, for a log. The text is left out, because it can quote values.
+    pub fn summary(&self) -> String {
+        let cause = self.failure.as_ref().map(|failure| format!(", {}", failure.error.code));
+        format!("{} ({}){}", self.code.number, self.state(), cause.unwrap_or_default())
+    }
+}
+
 impl fmt::Display for SqlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}): {}", self.code.number, self.state(), self.text)

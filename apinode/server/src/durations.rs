@@ -59,13 +59,13 @@ pub struct Slow {
     pub user: Option<String>,
     /// From where.
     pub peer: Option<SocketAddr>,
-    /// What it was, without its values, unless it is SQL.
+    /// What it was, without its values.
     pub what: String,
     /// Operations on rows that it consists of.
     pub operations: Option<u64>,
     /// Rows that it gave, or changed.
     pub rows: Option<u64>,
-    /// Why it failed.
+    /// The code of its error. The message can quote values.
     pub error: Option<String>,
 }
 

@@ -66,6 +66,7 @@ const STOP_TIME: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
+    twofold_runtime::files::create_privately();
     let arguments = Arguments::parse();
     if let Err(code) = logging::init_node(arguments.log_format, &arguments.log) {
         return code;

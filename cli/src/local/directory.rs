@@ -259,11 +259,20 @@ impl Directory {
         self.started.keys().filter_map(process).collect()
     }
 
-    /// Notes what was started for a node.
+    /// Notes what was started for a node, and makes its files private.
     ///
     /// # Errors
     /// If it cannot be written.
     pub fn note(&mut self, name: &str, process: Process) -> Result<(), Failure> {
+        for path in [
+            self.of_node(name),
+            self.log(name),
+            self.config_path(),
+            self.path.join(LOCK),
+            self.path.join(PLACEMENT),
+        ] {
+            twofold_runtime::files::make_private(&path);
+        }
         self.started.insert(name.into(), process);
         let nodes: Map<String, Value> =
             self.started.iter().map(|(name, process)| (name.clone(), process.to_json())).collect();

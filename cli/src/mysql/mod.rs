@@ -49,7 +49,7 @@ struct From {
     /// The source, such as mysql://user:password@host:3306?ssl-mode=required. A link remembers it
     #[arg(long, value_name = "URL", env = "TWOFOLD_MYSQL_URL", hide_env_values = true)]
     from: Option<String>,
-    /// File whose first line is that user's password, which a URL would show in the process list
+    /// File whose first line is that user's password
     #[arg(long, value_name = "FILE", requires = "from")]
     source_password_file: Option<PathBuf>,
 }

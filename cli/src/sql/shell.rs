@@ -91,12 +91,6 @@ fn history() -> Option<PathBuf> {
     Some(PathBuf::from(env::var_os("HOME")?).join(".twofold_history"))
 }
 
-/// Whether text may be kept: passwords are not.
-fn may_be_kept(text: &str) -> bool {
-    let text = text.to_lowercase();
-    !text.contains("identified") && !text.contains("password")
-}
-
 struct Shell<'a> {
     api: &'a Api,
     session: Option<Session>,
@@ -137,7 +131,7 @@ pub async fn run(api: &Api, database: String) -> Result<(), Failure> {
             Err(ReadlineError::Eof) => break,
             Err(error) => return Err(wrong(error)),
         };
-        if may_be_kept(&text)
+        if !crate::passwords::may_be_in(&text)
             && editor.add_history_entry(text.trim_end()).is_ok_and(|is_new| is_new)
             && let Some(path) = &history
         {
@@ -252,11 +246,5 @@ mod tests {
         for statement in ["", "SELECT 1", "use shop; SELECT 1", "use a b", "quit now"] {
             assert_eq!(Word::of(statement), None, "{statement}");
         }
-    }
-
-    #[test]
-    fn passwords_are_not_kept() {
-        assert!(may_be_kept("SELECT 1"));
-        assert!(!may_be_kept("CREATE USER a Identified BY 'x'") && !may_be_kept("SET PASSWORD = 'x'"));
     }
 }

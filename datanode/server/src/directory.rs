@@ -7,7 +7,7 @@ use std::{
 
 use twofold_datanode::disk::{INITIAL, MANIFEST, owner};
 use twofold_proto::ids::NodeId;
-use twofold_runtime::files::create_directory;
+use twofold_runtime::files::{create_directory, make_files_private};
 
 use crate::Failure;
 
@@ -15,7 +15,7 @@ use crate::Failure;
 #[derive(Debug)]
 pub struct Lock(#[expect(dead_code, reason = "held, not used: the lock goes with the file")] File);
 
-/// Makes the directory if it is missing, and locks it by a file of this name.
+/// Makes the directory if it is missing, makes it private, and locks it by a file of this name.
 ///
 /// # Errors
 /// If it cannot be made or written to, or another process has it.
@@ -23,6 +23,7 @@ pub fn lock(directory: &Path, name: &str) -> Result<Lock, Failure> {
     let path = directory.join(name);
     let named = |error| Failure::Setting(format!("cannot write to --dir {}: {error}", directory.display()));
     create_directory(directory, File::sync_all).map_err(named)?;
+    make_files_private(directory).map_err(named)?;
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(named)?;
     match file.try_lock() {
         Ok(()) => Ok(Lock(file)),

@@ -8,6 +8,7 @@ use twofold_runtime::logging;
 
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
+    twofold_runtime::files::create_privately();
     let arguments = Arguments::parse();
     if let Err(code) = logging::init_node(arguments.log_format, &arguments.log) {
         return code;

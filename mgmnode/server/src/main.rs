@@ -115,6 +115,7 @@ fn failure(error: impl Display) -> Failure {
 
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
+    twofold_runtime::files::create_privately();
     let arguments = Arguments::parse();
     if let Err(code) = logging::init_node(arguments.log_format, &arguments.log) {
         return code;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use twofold_mgmnode::log::{LogWrite, Stored};
-use twofold_runtime::files::{create_directory, drop_cached_pages};
+use twofold_runtime::files::{create_directory, drop_cached_pages, make_private};
 
 use crate::format_file::FormatFile;
 
@@ -82,6 +82,7 @@ impl Store {
         let directory = directory.join("register");
         let with_name = named(&directory);
         create_directory(&directory, &mut sync).map_err(&with_name)?;
+        make_private(&directory);
         let format = FormatFile::check(&directory).map_err(&with_name)?;
         delete_unfinished(&directory).map_err(&with_name)?;
         // The previous process may have exited because a flush failed.

@@ -215,7 +215,8 @@ def test_a_server_that_refuses_a_file_logs_the_remedy():
     with rdb_file() as directory:
         valkey = Process(SERVERS["valkey-9.1"], "--port", 0, "--unixsocket", "socket", "--dir", directory)
         assert "change rdb-format" in valkey.run(1, warning)
-    assert any(warning in log.read_text() for log in Path(os.environ["CLUSTER_DIR"]).glob("api*.log"))
+    logs = "".join(log.read_text() for log in Path(os.environ["CLUSTER_DIR"]).glob("api*.log"))
+    assert "see rdb-format" in logs and warning not in logs
 
 
 def test_field_expiry_is_followed_from_valkey():

@@ -314,12 +314,10 @@ impl Twofold {
             Ok(()) => self.try_change(change, allowed).await,
             Err(denied) => Err(error_status(denied)),
         };
-        audited.error = changed.as_ref().err().map(|status| status.message().into());
+        let error = changed.as_ref().err().map(|status| status.code().description().into());
+        audited.error.clone_from(&error);
         drop(audited);
-        durations::GRPC.ended(began, || {
-            let error = changed.as_ref().err().map(|status| status.message().into());
-            Slow { error, ..what }
-        });
+        durations::GRPC.ended(began, || Slow { error, ..what });
         changed
     }
 
@@ -379,7 +377,7 @@ impl Twofold {
                 Ok(executed) => (0..executed.count()).find_map(|index| executed.result(index).err()),
                 Err(failure) => Some(failure.clone()),
             };
-            let error = failure.map(|failure| failure.error.to_string());
+            let error = failure.map(|failure| failure.error.code.to_string());
             Slow { peer, error, ..slow("Execute", operations.iter().map(table)) }
         });
         let executed = executed.map_err(|failure| known.signer.sign_status(status(&failure)))?;

@@ -119,7 +119,7 @@ impl Scan {
             let (began, schema, mut sent) = (Instant::now(), self.schema.clone(), 0);
             let ended = within(limit, self.send(&sender, |response| response, &mut sent)).await;
             durations::GRPC.ended(began, || {
-                let error = ended.as_ref().err().map(|status| status.message().into());
+                let error = ended.as_ref().err().map(|status| status.code().description().into());
                 Slow {
                     peer,
                     rows: Some(sent),

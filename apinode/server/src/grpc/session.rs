@@ -414,7 +414,7 @@ impl Session {
         };
         self.known.signer.sign(&mut response.token);
         durations::GRPC.ended(sent.began, || {
-            let error = response.error.as_ref().map(|error| error.message.clone());
+            let error = response.error.as_ref().map(|error| error.code.clone());
             let tables = sent.shapes.iter().map(|shape| &*shape.schema.name);
             Slow { peer: self.peer, error, ..slow("Session", tables) }
         });

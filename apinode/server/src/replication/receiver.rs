@@ -126,6 +126,8 @@ impl<'a> Receiver<'a> {
 
     async fn report(&mut self, error: Error) -> Result<(), Error> {
         let (name, text) = (self.name, format!("{}: {}", error.code, error.text));
+        // The text can quote rows.
+        let cause = format!("{}; `twofold replication status` has the message", error.code);
         match error.code {
             // An operator or another API node has interrupted the applier.
             ErrorCode::ConditionFalse | ErrorCode::NoSuchRow => return Ok(()),
@@ -135,11 +137,11 @@ impl<'a> Receiver<'a> {
             }
             // A copy also gets past an epoch that does not fit in one transaction here.
             ErrorCode::StreamGap | ErrorCode::TooLarge => {
-                tracing::warn!("replication link `{name}` must copy all rows again: {text}");
+                tracing::warn!("replication link `{name}` must copy all rows again: {cause}");
                 link::close_gap(self.handle, name).await?;
             }
             _ if self.logged.as_ref() == Some(&error) => {}
-            _ => tracing::warn!("replication link `{name}` failed and will retry: {text}"),
+            _ => tracing::warn!("replication link `{name}` failed and will retry: {cause}"),
         }
         self.logged = Some(error);
         if self.link().await?.error == text {

@@ -243,10 +243,9 @@ impl Presence {
         }
     }
 
-    /// What it runs, which was slow.
+    /// Its user and address, for the slow log.
     pub fn slow(&self) -> Slow {
-        let doing = lock(&self.doing);
-        Slow { user: Some(doing.user().into()), peer: self.peer, what: doing.text.clone(), ..Slow::default() }
+        Slow { user: Some(lock(&self.doing).user().into()), peer: self.peer, ..Slow::default() }
     }
 
     /// It waits for its client.

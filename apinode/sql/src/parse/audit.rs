@@ -1,6 +1,6 @@
 //! Which statements the audit log records, and with which text.
 
-use super::{Parsed, Syntax};
+use super::{Parsed, Syntax, digest::without_values};
 use crate::{
     account::{AccountStatement, Described, Options, Who},
     role::{AccountClauses, RoleChoice},
@@ -9,7 +9,7 @@ use crate::{
 /// Exceeds what the log keeps of a text.
 const TEXT_MAX: usize = 17 << 10;
 
-/// A statement as the audit log shows it. It has no password.
+/// A statement as the audit log shows it. It has no passwords or other values.
 #[derive(Debug)]
 pub struct Audited {
     /// `account` or `ddl`.
@@ -56,15 +56,6 @@ fn without_passwords(verb: &str, users: &[Described], options: &Options, clauses
     text
 }
 
-/// The body of a stored program can set a password, even in a string that it prepares.
-fn before_passwords(mut text: String) -> String {
-    let upper = text.to_ascii_uppercase();
-    if let Some(at) = ["IDENTIFIED", "PASSWORD"].into_iter().filter_map(|word| upper.find(word)).min() {
-        text.replace_range(at.., "...");
-    }
-    text
-}
-
 impl Audited {
     /// `None` if the statement changes neither accounts nor stored definitions.
     pub(crate) fn of(text: &str, parsed: &Parsed) -> Option<Audited> {
@@ -72,10 +63,7 @@ impl Audited {
         let statement = match &parsed.statement {
             Syntax::Account(statement) => statement,
             _ if !parsed.is_schema_change() => return None,
-            statement if parsed.command.is_some() || matches!(statement, Syntax::Program(_)) => {
-                return Some(Audited { event: "ddl", text: before_passwords(as_written()) });
-            }
-            _ => return Some(Audited { event: "ddl", text: as_written() }),
+            _ => return Some(Audited { event: "ddl", text: without_values(text, TEXT_MAX) }),
         };
         let clauses = &parsed.mysql.account;
         let without_passwords = |verb, users, options| without_passwords(verb, users, options, clauses);

@@ -40,6 +40,24 @@ pub fn digest_text(text: &str, parsed: &Parsed) -> String {
     normalized.split(' ').take(2).map_while(known).chain(["..."]).collect::<Vec<_>>().join(" ")
 }
 
+/// A parsed statement as it was written, but without comments, and with `?` for each string and number. Stops after `limit` bytes.
+pub(super) fn without_values(text: &str, limit: usize) -> String {
+    let (mut rest, mut out, is_program) = (text, String::new(), program::is_definition(text.as_bytes()));
+    while !rest.is_empty() && out.len() <= limit {
+        let (kind, length) = token(rest, true);
+        let word;
+        (word, rest) = rest.split_at(length);
+        match kind {
+            // A stored program keeps the quoting rules of its `sql_mode`, so the end of this string is unknown here.
+            Kind::Literal if is_program && word.contains('\\') => return out + "...",
+            Kind::Literal => out.push('?'),
+            Kind::Blank if length > 1 => out.push(' '),
+            _ => out.push_str(word),
+        }
+    }
+    out
+}
+
 fn normalize(mut rest: &str) -> String {
     let mut out = String::with_capacity(rest.len().min(TEXT_MAX) + 16);
     let mut previous = Kind::Sign;

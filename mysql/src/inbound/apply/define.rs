@@ -117,7 +117,9 @@ impl Applier<'_> {
             None if !relations.is_empty() && self.is_unblocked() => "it ran during a copy".into(),
             None if self.computes_values(definition, &relations).await? => "it computes values".into(),
             None => match self.run_definition(definition).await {
-                Err(error) if !error.is_temporary && !relations.is_empty() => error.text,
+                Err(error) if !error.is_temporary && !relations.is_empty() => {
+                    "it failed on this cluster".into()
+                }
                 other => {
                     return other.map_err(|error| {
                         error.within(format_args!("the statement `{statement}` has failed"))
@@ -126,8 +128,9 @@ impl Applier<'_> {
             },
         };
         self.reset_session().await?;
-        let discarded =
-            self.discard(relations, &format!("the statement `{statement}` was not applied: {reason}")).await;
+        // This goes to the API node's log, and the statement can contain values.
+        let reason = format!("the statement at {} was not applied: {reason}", self.follower.position());
+        let discarded = self.discard(relations, &reason).await;
         discarded.map_err(|error| match error == link::superseded() {
             true => error,
             false => error.within(format_args!("the statement `{statement}` cannot be followed")),

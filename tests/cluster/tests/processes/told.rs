@@ -239,7 +239,7 @@ fn what_was_slow_is_logged() {
         both("resume");
     });
     let expected = [
-        r#"what="SELECT id FROM d.t WHERE id = 4711""#,
+        r#"what="SELECT id FROM d.t WHERE id = ?""#,
         r#"protocol="grpc" ms="#,
         r#"what="Execute memcached""#,
         r#"protocol="memcached" ms="#,

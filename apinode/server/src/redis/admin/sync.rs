@@ -61,8 +61,11 @@ impl Session {
             match current.next(&mut self.output.bytes).await {
                 Ok(None) => self.output.bytes.extend(mark.bytes()),
                 Ok(Some(mut next)) => {
-                    for warning in next.take_warnings() {
-                        tracing::warn!("Redis: in the RDB file for {}, {warning}", self.client.way.peer);
+                    if !next.take_warnings().is_empty() {
+                        tracing::warn!(
+                            "Redis: the RDB file for {} has a key that some servers cannot load; see rdb-format",
+                            self.client.way.peer
+                        );
                     }
                     dump = Some(next);
                 }

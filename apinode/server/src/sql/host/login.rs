@@ -98,20 +98,18 @@ impl runner::Presence for Connected {
             }
             lock(&self.digests).record(executed.digest.as_deref(), execution);
         }
+        let error = |unfinished: &str| match &executed.end {
+            Some(end) => end.as_ref().err().map(SqlError::summary),
+            None => Some(unfinished.into()),
+        };
         if let Some(Digest { audited: Some(audited), key, .. }) = executed.digest.as_deref() {
-            let error = executed
-                .end
-                .as_ref()
-                .map_or(Some("the outcome is unknown"), |end| end.as_ref().err().map(|error| &*error.text));
-            self.presence.audit(audited, key.database.as_deref(), error);
+            self.presence.audit(audited, key.database.as_deref(), error("the outcome is unknown").as_deref());
         }
-        durations::SQL.record(ns, own_limit, || {
-            let error = match &executed.end {
-                Some(end) => end.as_ref().err().map(ToString::to_string),
-                None => Some("cancelled: the client disconnected or the statement was killed".into()),
-            };
-            let rows = executed.end.as_ref().and_then(|end| end.as_ref().ok().copied());
-            Slow { rows, error, ..self.presence.slow() }
+        durations::SQL.record(ns, own_limit, || Slow {
+            what: executed.digest.as_ref().map_or_else(|| "...".into(), |digest| digest.key.text.clone()),
+            rows: executed.end.as_ref().and_then(|end| end.as_ref().ok().copied()),
+            error: error("cancelled: the client disconnected or the statement was killed"),
+            ..self.presence.slow()
         });
     }
 }

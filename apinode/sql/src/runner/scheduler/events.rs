@@ -116,7 +116,11 @@ impl Events {
                     let name = Event::from_stored(&program).map_or("", |event| event.name);
                     runner.handle().log(
                         Severity::Warning,
-                        format_args!("event {}.{name} has failed: {}", program.database, error.text),
+                        format_args!(
+                            "event {}.{name} has failed with error {}",
+                            program.database,
+                            error.summary()
+                        ),
                     );
                 }
                 runner.reset().await;

@@ -77,7 +77,10 @@ async fn keep_up(thread: Rc<Thread>, schema: Arc<Schema>, due: Due) {
         let name = TableName::from_catalog(&schema.name);
         handle.log(
             Severity::Warning,
-            format_args!("cannot delete old rows or train the vector index of {name}: {}", error.text),
+            format_args!(
+                "cannot delete old rows or train the vector index of {name}: error {}",
+                error.summary()
+            ),
         );
     }
     runner.reset().await;
