@@ -72,7 +72,8 @@ enum Command {
     /// config.
     ///
     /// The certificate grants full access, unless --read or --write restricts it. Without these options, an
-    /// existing restricted certificate is renewed with the same databases.
+    /// existing restricted certificate is renewed with the same databases. The previous certificate is kept
+    /// beside the new one, for `revoke`.
     Add {
         /// Name of the certificate's owner.
         name: String,
@@ -130,12 +131,13 @@ pub fn run(Certs { dir, days, command }: &Certs) -> Result<(), Failure> {
                 own.display(),
                 scope.as_ref().map(|scope| format!(" ({scope})")).unwrap_or_default()
             );
-            if let Some(previous) = previous.filter(|previous| previous.scope != scope)
+            if let Some(previous) = previous
                 && !revoked(dir)?.contains_key(&previous.serial)
             {
-                eprintln!(
-                    "warning: the previous certificate ({}) stays valid; pass a copy of it to `twofold certs revoke`",
-                    access(previous.scope.as_ref())
+                let (access, kept) = (access(previous.scope.as_ref()), previous.kept_in(&own));
+                println!(
+                    "to revoke the previous certificate ({access}), run `twofold certs revoke {}`",
+                    kept.display()
                 );
             }
         }
@@ -194,6 +196,14 @@ struct Known {
     serial: Vec<u8>,
     /// Set if it is restricted.
     scope: Option<Scope>,
+}
+
+impl Known {
+    /// The file that keeps it once another has replaced it in this directory.
+    fn kept_in(&self, own: &Path) -> PathBuf {
+        let serial: String = self.serial.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        own.join(format!("previous-{serial}.pem"))
+    }
 }
 
 fn access(scope: Option<&Scope>) -> String {
@@ -353,6 +363,11 @@ impl Authority {
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(wrong)?.pem();
         let files =
             [(AUTHORITY, &self.certificate), (KEY, &key.serialize_pem()), (CERTIFICATE, &certificate)];
+        if let Ok(previous) = read(&path) {
+            let kept = previous.kept_in(&dir.join(name));
+            fs::write(&kept, fs::read(&path)?)
+                .map_err(|error| Failure(format!("{}: {error}", kept.display())))?;
+        }
         write(&dir.join(name), &files)?;
         match fs::read_to_string(dir.join(AUTHORITY_DIR).join(REVOKED)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(scope),

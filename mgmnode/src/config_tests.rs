@@ -40,6 +40,7 @@ fn the_example_is_complete_with_defaults() {
         snapshot_memory: 256 << 20,
         change_retention: 1 << 30,
         roster: Default::default(),
+        certificates: Default::default(),
         snapshot_repeatable_read: false,
         durability: twofold_proto::Durability::Disk,
         version: 0,

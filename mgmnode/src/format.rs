@@ -26,7 +26,7 @@ twofold_proto::v3_enums! {
         0 Config(config), 1 Set { key, value, version }, 2 View { predecessor, view },
         3 Catalog { origin, change }, 4 Restart { predecessor, view, at_ms },
         5 Rebuild { predecessor, view, catalog }, 6 Unset { key, value, version }, 7 Nodes(config),
-        8 Topology { predecessor, view, added, version }
+        8 Topology { predecessor, view, added, version }, 9 Certificate { node, address, id, refused, version }
     };
 }
 

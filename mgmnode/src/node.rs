@@ -563,7 +563,7 @@ impl ManagementNode {
                 self.sql_settings_applied(origin, &result, effects);
                 self.catalog_changed(origin, result);
             }
-            Some(Applied::Config(Ok(()))) | None => {}
+            Some(Applied::Config(Ok(())) | Applied::Certificate(_)) | None => {}
         }
     }
 

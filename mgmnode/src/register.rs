@@ -1,5 +1,6 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+pub(crate) mod certificates;
 mod change;
 mod constraints;
 mod cutover;
@@ -21,7 +22,7 @@ use raft::eraftpb;
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
     catalog::Definitions,
-    config::{ClusterConfig, DataNodeConfig},
+    config::{Address, CertificateId, ClusterConfig, DataNodeConfig},
     error::Error,
     format::{self, ClusterVersion},
     ids::{Epoch, Incarnation, NodeId, ViewNumber},
@@ -177,6 +178,25 @@ pub enum Command {
         #[n(3)]
         version: u64,
     },
+    /// A node presents this certificate; void unless the node is configured at that address and the record changes. Requires cluster version 25.
+    #[n(9)]
+    Certificate {
+        /// The node.
+        #[n(0)]
+        node: NodeId,
+        /// The address of its metrics.
+        #[n(1)]
+        address: Address,
+        /// The certificate.
+        #[n(2)]
+        id: CertificateId,
+        /// Certificates that data nodes refuse. A rebuilt store learns them this way.
+        #[n(3)]
+        refused: Vec<CertificateId>,
+        /// [`ClusterConfig::version`] with it.
+        #[n(4)]
+        version: u64,
+    },
 }
 
 /// That all data nodes of a group had ended, and what the cluster went back to.
@@ -206,6 +226,8 @@ pub enum Applied {
     View(bool),
     /// Whether the register goes on from what the data nodes know.
     Rebuilt(bool),
+    /// Whether the certificate was recorded.
+    Certificate(bool),
     /// The catalog's version with the change, or why there is none.
     Catalog(Origin, Result<u64, Error>),
 }
@@ -215,7 +237,10 @@ impl Applied {
     pub fn is_done(&self) -> bool {
         match self {
             Applied::Config(result) | Applied::Set(result) => result.is_ok(),
-            Applied::Nodes(done) | Applied::View(done) | Applied::Rebuilt(done) => *done,
+            Applied::Nodes(done)
+            | Applied::View(done)
+            | Applied::Rebuilt(done)
+            | Applied::Certificate(done) => *done,
             Applied::Catalog(_, result) => result.is_ok(),
         }
     }
@@ -347,6 +372,15 @@ impl Register {
         match command {
             Command::Config(config) => Applied::Config(self.apply_config(&config)),
             Command::Nodes(next) => Applied::Nodes(self.apply_nodes(&next)),
+            Command::Certificate { node, address, id, refused, version } => {
+                let config = self.config.as_mut();
+                let next = config.and_then(|config| {
+                    Some((certificates::observe(config, node, &address, &id, &refused)?, config))
+                });
+                let Some((next, config)) = next else { return Applied::Certificate(false) };
+                (config.certificates, config.version) = (next, version.max(config.version + 1));
+                Applied::Certificate(true)
+            }
             Command::Set { key, value, version } => {
                 let changed = self.change(&key, &value, version);
                 Applied::Set(changed.map(|()| drop(self.set.insert(key, value))))
@@ -398,7 +432,11 @@ impl Register {
     /// Why it cannot follow the present one.
     pub fn config_of(&self, file: &ClusterConfig) -> Result<ClusterConfig, String> {
         // An outdated file must not undo online changes of the node lists.
-        let file = &file.with_newer_nodes_of(self.config.as_ref().unwrap_or(file));
+        let present = self.config.as_ref().unwrap_or(file);
+        let file = &ClusterConfig {
+            certificates: present.certificates.clone(),
+            ..file.with_newer_nodes_of(present)
+        };
         if let Some(objection) = self.objection(file) {
             return Err(objection);
         }

@@ -1,6 +1,9 @@
 //! The config of the whole cluster, as the management nodes publish it. Reading it from `twofold.toml` is theirs.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -265,6 +268,42 @@ pub struct ClusterConfig {
     #[cbor(n(22), default, encode_with = "Encode::encode", is_nil = "Durability::is_disk")]
     #[serde(skip)]
     pub durability: Durability,
+    /// The certificates of present and former nodes. No file has them. Requires cluster version 25.
+    #[cbor(n(23), default, encode_with = "Encode::encode", is_nil = "Certificates::is_empty")]
+    #[serde(skip)]
+    pub certificates: Certificates,
+}
+
+/// Identifies a certificate, as a revocation list does.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, Encode, Decode)]
+pub struct CertificateId {
+    /// The name of its authority, in DER.
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub issuer: Vec<u8>,
+    /// Its serial number, as it is encoded.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub serial: Vec<u8>,
+}
+
+/// What the management nodes know of the nodes' certificates.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Certificates {
+    /// The latest certificate of each node, and the address of the metrics port that presented it.
+    #[n(0)]
+    pub presented: BTreeMap<NodeId, (Address, CertificateId)>,
+    /// Those of replaced hosts and removed nodes that another node still presents.
+    #[n(1)]
+    pub retired: BTreeSet<CertificateId>,
+    /// Those that no node accepts any more. The set only grows.
+    #[n(2)]
+    pub refused: BTreeSet<CertificateId>,
+}
+
+impl Certificates {
+    /// Whether nothing is known, as in a cluster without TLS.
+    pub fn is_empty(&self) -> bool {
+        *self == Certificates::default()
+    }
 }
 
 /// The record of online changes to a cluster's node lists.
@@ -334,6 +373,7 @@ impl Default for ClusterConfig {
             change_retention: DEFAULT_CHANGE_RETENTION,
             roster: Roster::default(),
             durability: Durability::Disk,
+            certificates: Certificates::default(),
         }
     }
 }
@@ -403,6 +443,7 @@ impl ClusterConfig {
             snapshot_repeatable_read: other.snapshot_repeatable_read,
             change_retention: other.change_retention,
             durability: other.durability,
+            certificates: other.certificates.clone(),
             version: other.version,
             ..self.clone()
         }

@@ -81,7 +81,8 @@ impl ClusterVersion {
     pub const V23: ClusterVersion = ClusterVersion(23);
     /// Adds home nodes, combined nodes, and the heartbeats of API nodes.
     pub const V24: ClusterVersion = ClusterVersion(24);
-    /// Adds closed epochs, replies that wait for what they have read, and the durability of tables and of the cluster.
+    /// Adds closed epochs, replies that wait for what they have read, the durability of tables and of the cluster, and the record of
+    /// the nodes' certificates.
     pub const V25: ClusterVersion = ClusterVersion(25);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;

@@ -25,7 +25,7 @@ use crate::{
     mailbox::Doors,
     pipe::Pipe,
     queue::Queue,
-    relay, resolver,
+    relay, resolver, revocation,
     tls::{Credentials, LINKS, host, said},
     transport::Arrival,
     trunk::{Purpose, Trunk},
@@ -111,8 +111,9 @@ impl Directory {
         &self.credentials
     }
 
-    /// Says where the management and data nodes of a config listen.
+    /// Says where the management and data nodes of a config listen, and refuses the certificates that it refuses.
     pub fn publish(&self, config: &ClusterConfig) {
+        revocation::refuse(&config.certificates.refused);
         let management = config.management_nodes.iter().map(|node| (node.id, &node.address));
         for (id, address) in management.chain(config.data_nodes.iter().map(|node| (node.id, &node.address))) {
             resolver::prefetch(&address.to_string());

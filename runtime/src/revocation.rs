@@ -1,4 +1,5 @@
-//! Applies the revocation lists that this process has loaded to its open connections. TLS itself checks them only in a handshake.
+//! Applies the revocation lists that this process has loaded to its open connections. TLS itself checks them only in a handshake. The
+//! certificates that the cluster refuses count as revoked too.
 //!
 //! The owner of a long-lived connection keeps a [`Watch`] beside it, and closes the connection when that fires.
 
@@ -21,6 +22,7 @@ use rustls::{
     pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
+use twofold_proto::config::CertificateId;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use crate::{restricted, tls::Stream};
@@ -29,15 +31,18 @@ const REVOKED: rustls::Error = rustls::Error::InvalidCertificate(CertificateErro
 /// How long [`was_refused`] remembers a client. A node that is refused tries again much sooner.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(30);
 
-static STATE: Mutex<State> =
-    Mutex::new(State { lists: BTreeMap::new(), peers: Vec::new(), refusals: BTreeMap::new() });
-
-/// A certificate's issuer and serial number, as they are encoded.
-type Id = (Vec<u8>, Vec<u8>);
+static STATE: Mutex<State> = Mutex::new(State {
+    lists: BTreeMap::new(),
+    refused: BTreeSet::new(),
+    peers: Vec::new(),
+    refusals: BTreeMap::new(),
+});
 
 struct State {
     /// By the directory that they were read from.
-    lists: BTreeMap<PathBuf, BTreeSet<Id>>,
+    lists: BTreeMap<PathBuf, BTreeSet<CertificateId>>,
+    /// From all configurations that the process has seen, so that an outdated one takes nothing back.
+    refused: BTreeSet<CertificateId>,
     peers: Vec<Weak<Peer>>,
     /// When each name last presented a revoked certificate. Only the authority can add names.
     refusals: BTreeMap<String, Instant>,
@@ -45,7 +50,7 @@ struct State {
 
 impl State {
     fn revokes(&self, chain: &Chain) -> bool {
-        self.lists.values().any(|list| chain.ids.iter().any(|id| list.contains(id)))
+        self.lists.values().chain([&self.refused]).any(|list| chain.ids.iter().any(|id| list.contains(id)))
     }
 }
 
@@ -59,19 +64,28 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
 }
 
+pub(crate) fn id(certificate: &CertificateDer<'_>) -> Option<CertificateId> {
+    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
+    Some(CertificateId {
+        issuer: certificate.issuer().as_raw().to_vec(),
+        serial: certificate.raw_serial().to_vec(),
+    })
+}
+
+/// Fails as a handshake does with a revoked certificate.
+pub(crate) fn check(certificates: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+    if Chain::new(certificates).is_revoked() { Err(REVOKED) } else { Ok(()) }
+}
+
 /// A certificate and its intermediate authorities.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Chain {
     name: String,
-    ids: Vec<Id>,
+    ids: Vec<CertificateId>,
 }
 
 impl Chain {
     pub fn new(certificates: &[CertificateDer<'_>]) -> Chain {
-        let id = |certificate: &CertificateDer<'_>| {
-            let (_, certificate) = parse_x509_certificate(certificate).ok()?;
-            Some((certificate.issuer().as_raw().to_vec(), certificate.raw_serial().to_vec()))
-        };
         let name = certificates.first().and_then(common_name).unwrap_or_default();
         Chain { name, ids: certificates.iter().filter_map(id).collect() }
     }
@@ -86,10 +100,23 @@ pub(crate) fn enforce(dir: &Path, lists: &[CertificateRevocationListDer<'_>]) {
     let mut ids = BTreeSet::new();
     for (_, list) in lists.iter().filter_map(|list| parse_x509_crl(list).ok()) {
         let serials = list.iter_revoked_certificates().map(|entry| entry.raw_serial().to_vec());
-        ids.extend(serials.map(|serial| (list.issuer().as_raw().to_vec(), serial)));
+        ids.extend(serials.map(|serial| CertificateId { issuer: list.issuer().as_raw().to_vec(), serial }));
     }
     let mut state = lock(&STATE);
     state.lists.insert(dir.into(), ids);
+    fire_watches(state);
+}
+
+/// Treats the certificates that the cluster refuses as revoked, from now on.
+pub fn refuse(ids: &BTreeSet<CertificateId>) {
+    let mut state = lock(&STATE);
+    if !ids.is_subset(&state.refused) {
+        state.refused.extend(ids.iter().cloned());
+        fire_watches(state);
+    }
+}
+
+fn fire_watches(state: MutexGuard<'_, State>) {
     let revoked: Vec<_> =
         state.peers.iter().filter_map(Weak::upgrade).filter(|peer| state.revokes(&peer.chain)).collect();
     drop(state);
@@ -197,6 +224,8 @@ impl ClientCertVerifier for Recording {
             (Some(verifier), Ok(Some(_))) => verifier.verify(certificate, intermediates, now),
             _ => Err(CertificateError::InvalidPurpose.into()),
         };
+        let verified =
+            verified.and_then(|verified| check(std::slice::from_ref(certificate)).map(|()| verified));
         verified.inspect_err(|error| {
             if *error == REVOKED
                 && let Some(name) = common_name(certificate)

@@ -11,9 +11,12 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
-use twofold_proto::{config::Address, time::Time};
+use twofold_proto::{
+    config::{Address, CertificateId},
+    time::Time,
+};
 
-use crate::{http::HTTP, resolver, tcp, tls::Credentials};
+use crate::{http::HTTP, resolver, revocation, tcp, tls::Credentials};
 
 /// A node that does not answer within this is paused, overloaded or gone.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -28,6 +31,8 @@ pub struct Answer {
     pub clock: Option<SystemTime>,
     /// Its figures, in the text format of Prometheus.
     pub text: String,
+    /// The certificate that it has presented.
+    pub certificate: Option<CertificateId>,
 }
 
 impl Answer {
@@ -58,7 +63,10 @@ pub struct Figure<'a> {
 /// # Errors
 /// If it does not answer, or not as our nodes do.
 pub async fn read(address: &Address, credentials: &Credentials) -> io::Result<Answer> {
-    parse(&request(address, credentials, "GET /metrics HTTP/1.1\r\n", PATIENCE).await?)
+    let (response, certificate) =
+        request(address, credentials, "GET /metrics HTTP/1.1\r\n", PATIENCE).await?;
+    parse(&response)
+        .map(|answer| Answer { certificate, ..answer })
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the response contains no metrics"))
 }
 
@@ -72,7 +80,7 @@ pub async fn get(
     path: &str,
     patience: Duration,
 ) -> io::Result<String> {
-    body(&request(address, credentials, &format!("GET {path} HTTP/1.1\r\n"), patience).await?, path)
+    body(&request(address, credentials, &format!("GET {path} HTTP/1.1\r\n"), patience).await?.0, path)
 }
 
 /// Like [`get`], for a POST without a body that only a member of the cluster may send. `key` is the token key from the catalog.
@@ -86,7 +94,7 @@ pub async fn post_signed(
 ) -> io::Result<String> {
     let head =
         format!("POST {target} HTTP/1.1\r\n{SIGNATURE}: {}\r\nContent-Length: 0\r\n", signature(key, target));
-    body(&request(address, credentials, &head, patience).await?, target.split('?').next().unwrap_or(target))
+    body(&request(address, credentials, &head, patience).await?.0, target.split('?').next().unwrap_or(target))
 }
 
 /// Whether [`post_signed`] has sent a request with this key.
@@ -117,24 +125,25 @@ fn body(response: &str, path: &str) -> io::Result<String> {
     Err(io::Error::other(reason))
 }
 
-/// The whole response, with its headers. `head` is the request line and any headers of its own.
+/// The whole response, with its headers, and the node's certificate. `head` is the request line and any headers of its own.
 async fn request(
     address: &Address,
     credentials: &Credentials,
     head: &str,
     patience: Duration,
-) -> io::Result<String> {
+) -> io::Result<(String, Option<CertificateId>)> {
     let target = address.to_string();
     // A slow lookup is not the node's fault, so it happens before the timeout starts.
     resolver::resolve(&target).await?;
     let asked = async {
         let stream = tcp::connect(&target, patience).await?;
         let mut stream = credentials.connect(stream, &address.host, HTTP).await?;
+        let certificate = stream.peer_certificates().and_then(<[_]>::first).and_then(revocation::id);
         let request = format!("{head}Host: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-        Ok(answer)
+        Ok((answer, certificate))
     };
     timeout(patience, asked).await.unwrap_or_else(|_| {
         let text = format!("no response within {} s", patience.as_secs());
@@ -150,7 +159,7 @@ fn parse(answer: &str) -> Option<Answer> {
     }
     let date =
         lines.filter_map(|line| line.split_once(": ")).find(|(name, _)| name.eq_ignore_ascii_case("date"));
-    Some(Answer { clock: date.and_then(|(_, date)| time(date)), text: text.into() })
+    Some(Answer { clock: date.and_then(|(_, date)| time(date)), text: text.into(), certificate: None })
 }
 
 /// Reads a time as HTTP has it (RFC 9110, 5.6.7): `Sun, 06 Nov 1994 08:49:37 GMT`.

@@ -302,6 +302,9 @@ pub async fn accept(stream: TcpStream, config: &ServerConfig, protocols: &[&[u8]
     let mut config = config.clone();
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+    // Client ports do not verify against the cluster's refusals, and a resumed session is not verified at all.
+    revocation::check(stream.get_ref().1.peer_certificates().unwrap_or_default())
+        .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
     Ok(Stream::Tls(Box::new(stream.into())))
 }
 
@@ -377,7 +380,7 @@ pub fn said(error: &io::Error) -> String {
         return error.to_string();
     };
     let renew = "`twofold certs init` renews certificates";
-    let replace = "`twofold certs init` or `twofold certs add` issues a replacement";
+    let replace = "`twofold certs add` issues a replacement";
     match tls {
         rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },

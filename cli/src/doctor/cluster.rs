@@ -260,7 +260,7 @@ mod tests {
         let day = |day: i64| OffsetDateTime::UNIX_EPOCH + time::Duration::days(day);
         let now = SystemTime::now();
         let asked = |name: &str, text: Option<String>| {
-            let answer = text.map(|text| scrape::Answer { clock: None, text });
+            let answer = text.map(|text| scrape::Answer { clock: None, certificate: None, text });
             Asked { name: name.into(), before: now, after: now, answer }
         };
         let node = |name: &str, end: i64| {
@@ -290,7 +290,8 @@ mod tests {
                      twofold_disk_table_repaired_rows_total{{thread=\"{worker}\"}} {repaired}\n"
                 )
             };
-            let answer = Some(scrape::Answer { clock: None, text: [0, 1].map(worker).concat() });
+            let answer =
+                Some(scrape::Answer { clock: None, certificate: None, text: [0, 1].map(worker).concat() });
             Asked { name: name.into(), before: now, after: now, answer }
         };
         let all = [asked("data1", 0, 0), asked("data2", 3, 2)];
@@ -315,7 +316,8 @@ mod tests {
         let now = SystemTime::now();
         let asked = |name: &str, version: Option<&str>| {
             let text = |version| format!("twofold_build_info{{version=\"{version}\"}} 1\n");
-            let answer = version.map(|version| scrape::Answer { clock: None, text: text(version) });
+            let answer =
+                version.map(|version| scrape::Answer { clock: None, certificate: None, text: text(version) });
             Asked { name: name.into(), before: now, after: now, answer }
         };
         let own = env!("CARGO_PKG_VERSION");

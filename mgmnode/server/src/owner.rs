@@ -18,8 +18,13 @@ use twofold_mgmnode::{
     notice::Notice,
     topology::{GroupLayout, HomeChange, LoadStatus, ReplicaChange},
 };
-use twofold_proto::{config::ClusterConfig, machine::Machine, time::Time};
-use twofold_runtime::{Directory, EXIT_DO_NOT_RESTART, Mailbox, Owner, clock::wall_clock_ms};
+use twofold_proto::{
+    config::{Address, CertificateId, ClusterConfig},
+    ids::NodeId,
+    machine::Machine,
+    time::Time,
+};
+use twofold_runtime::{Directory, EXIT_DO_NOT_RESTART, Mailbox, Owner, clock::wall_clock_ms, revocation};
 
 use crate::store::Store;
 
@@ -38,6 +43,8 @@ pub enum Message {
     Layouts(oneshot::Sender<Vec<GroupLayout>>),
     /// Asks for the latest measured load.
     Load(oneshot::Sender<LoadStatus>),
+    /// A node has presented this certificate at this address.
+    Certificate(NodeId, Address, CertificateId),
     /// Milliseconds since 1970.
     WallClock(u64),
 }
@@ -113,6 +120,12 @@ impl Administration {
         receiver.await.ok()
     }
 
+    /// Reports the certificate that a node has presented on its metrics port.
+    pub fn observe_certificate(&self, node: NodeId, address: Address, id: CertificateId) {
+        // A machine that has ended needs it no more.
+        _ = self.mailbox.send(Message::Certificate(node, address, id));
+    }
+
     async fn request(&self, message: impl FnOnce(u64) -> Message) -> Option<AdminReply> {
         let request = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
@@ -180,7 +193,11 @@ impl Owner<ManagementNode> for Process {
             Message::Persisted(id) => Input::Persisted { id },
             Message::WallClock(millis) => Input::WallClock(millis),
             Message::Admin(request, command) => Input::Admin { request, command },
-            Message::Replicas { .. } | Message::Home { .. } | Message::Layouts(_) | Message::Load(_) => {
+            Message::Replicas { .. }
+            | Message::Home { .. }
+            | Message::Layouts(_)
+            | Message::Load(_)
+            | Message::Certificate(..) => {
                 unreachable!("`deliver` handles {message:?}")
             }
         }
@@ -194,6 +211,7 @@ impl Owner<ManagementNode> for Process {
             Message::Home { request, change } => machine.change_home(now, request, change, effects),
             Message::Layouts(reply) => _ = reply.send(machine.layouts(now)),
             Message::Load(reply) => _ = reply.send(machine.load_status(now)),
+            Message::Certificate(node, address, id) => machine.observe_certificate(node, address, id),
             message => machine.step(now, Self::input(message), effects),
         }
     }
@@ -203,6 +221,9 @@ impl Owner<ManagementNode> for Process {
     }
 
     fn stepped(&mut self, machine: &mut ManagementNode) {
+        if let Some(config) = machine.register().config() {
+            revocation::refuse(&config.certificates.refused);
+        }
         let key = machine.register().definitions().token_key();
         if self.token_key.borrow().as_deref() != key {
             self.token_key.send_replace(key.map(<[u8]>::to_vec));

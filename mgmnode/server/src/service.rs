@@ -42,7 +42,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Service {
     credentials: Credentials,
-    administration: Administration,
+    pub administration: Administration,
     full_disks: watch::Sender<BTreeSet<String>>,
     conditions: watch::Sender<Vec<grpc::Condition>>,
     /// For the audit log.

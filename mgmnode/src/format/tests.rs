@@ -68,6 +68,7 @@ fn config() -> ClusterConfig {
         snapshot_memory: 256 << 20,
         change_retention: 1 << 30,
         roster: Default::default(),
+        certificates: Default::default(),
         snapshot_repeatable_read: false,
         durability: twofold_proto::Durability::Disk,
     }

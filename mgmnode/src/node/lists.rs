@@ -3,10 +3,10 @@
 //! Only committed lists are ever sent, so the highest revision is right whoever reports it. It decides the links and whom
 //! a blank node asks. Raft's members follow the store alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    config::ClusterConfig,
+    config::{Address, CertificateId, ClusterConfig},
     format::{self, ClusterVersion},
     ids::{Endpoint, Incarnation, NodeId, ViewNumber},
     links::LinkId,
@@ -19,7 +19,7 @@ use super::{Effect, ManagementNode};
 use crate::{
     config::check_nodes,
     notice::Notice,
-    register::Register,
+    register::{Command, Register, certificates},
     replica::{Output, members},
 };
 
@@ -32,6 +32,8 @@ pub(super) struct Lists {
     file_revision: u64,
     /// The revision that each peer reported last.
     confirmed: BTreeMap<NodeId, (Incarnation, u64)>,
+    /// The certificates that peers have reported as refused.
+    refused: BTreeSet<CertificateId>,
     /// When to close the links to removed nodes.
     farewell_ends: Option<Time>,
     /// This process must not take part any more.
@@ -61,6 +63,21 @@ impl ManagementNode {
     /// This node's file, with the newest node lists that it knows.
     pub fn node_lists(&self) -> &ClusterConfig {
         &self.file
+    }
+
+    /// Reports the certificate that a node has presented on its metrics port. The leader records it, if that changes anything.
+    pub fn observe_certificate(&mut self, node: NodeId, address: Address, id: CertificateId) {
+        // A removed node needs its certificate until it has learned of its removal.
+        let may_record = self.leading.is_some()
+            && self.register.version() >= ClusterVersion::V25
+            && self.lists.farewell_ends.is_none()
+            && !self.is_behind();
+        let Some(config) = self.register.config().filter(|_| may_record) else { return };
+        let refused: Vec<_> = self.lists.refused.difference(&config.certificates.refused).cloned().collect();
+        if certificates::observe(config, node, &address, &id, &refused).is_some() {
+            let version = self.next_version();
+            self.propose(Command::Certificate { node, address, id, refused, version }, Vec::new());
+        }
     }
 
     /// The members of the view that have not confirmed the current node lists.
@@ -93,6 +110,7 @@ impl ManagementNode {
         }
         let reported: ClusterConfig = format::decode(body)?;
         self.lists.confirmed.insert(from.node, (from.incarnation, reported.roster.revision));
+        self.lists.refused.extend(reported.certificates.refused.iter().cloned());
         if reported.roster.revision > self.file.roster.revision {
             let next = self.file.with_nodes_of(&reported);
             check_nodes(&next).map_err(|_| Malformed("node lists"))?;

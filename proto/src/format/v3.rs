@@ -12,8 +12,9 @@ use std::{
 use crate::{
     collation::Collation,
     config::{
-        Address, ApiNodeConfig, ClusterConfig, DEFAULT_CHANGE_RETENTION, DEFAULT_SNAPSHOT_MEMORY,
-        DEFAULT_TRANSACTION_MEMORY, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix,
+        Address, ApiNodeConfig, CertificateId, ClusterConfig, DEFAULT_CHANGE_RETENTION,
+        DEFAULT_SNAPSHOT_MEMORY, DEFAULT_TRANSACTION_MEMORY, DataNodeConfig, ManagementNodeConfig,
+        MemcachedPrefix,
     },
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
     error::{Error, ErrorCode},
@@ -104,6 +105,7 @@ v3_structs! {
     Error { code, text };
     Redefinition { old, new, constraints };
     ViewRename { old, name };
+    CertificateId { issuer, serial };
 
     Address { host, port };
     ManagementNodeConfig { id, address, web_port };
@@ -118,7 +120,7 @@ v3_structs! {
         memcached
     } later {
         transaction_memory = DEFAULT_TRANSACTION_MEMORY, snapshot_memory = DEFAULT_SNAPSHOT_MEMORY,
-        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION, roster, durability
+        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION, roster, durability, certificates
     };
 
     Member { node, incarnation, state, workers, restored };

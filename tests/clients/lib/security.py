@@ -136,6 +136,8 @@ def test_sql_logins_account_changes_and_ddl_are_audited():
         root.execute("GRANT SELECT ON d.* TO ann")
         root.execute("/*!50001 CREATE TABLE u (id INT PRIMARY KEY) */")
         root.execute("INSERT INTO u VALUES (1)")
+        root.execute("CREATE TABLE copied AS SELECT AES_ENCRYPT(id, 'hunter2') v FROM u WHERE id = 1")
+        suite.raises(pymysql.Error, lambda: root.execute("CREATE TABLE twice (v CHAR(7) UNIQUE) SELECT 'hunter2' v UNION ALL SELECT 'hunter2'"))
         root.execute("CREATE TEMPORARY TABLE scratch (id INT)")
         root.execute("CREATE PROCEDURE p() DROP TABLE u")
         root.execute("CALL p()")
@@ -149,9 +151,11 @@ def test_sql_logins_account_changes_and_ddl_are_audited():
         ("account", "root@localhost", "CREATE USER 'ann'@'%' IDENTIFIED BY <secret> MAX_USER_CONNECTIONS 5", False),
         ("account", "root@localhost", "GRANT SELECT ON d.* TO ann", False),
         ("ddl", "root@localhost", "CREATE TABLE u (id INT PRIMARY KEY)", False),
+        ("ddl", "root@localhost", "CREATE TABLE copied AS SELECT AES_ENCRYPT(id, ?) v FROM u WHERE id = ?", False),
+        ("ddl", "root@localhost", "CREATE TABLE twice (v CHAR(?) UNIQUE) SELECT ? v UNION ALL SELECT ?", True),
         ("ddl", "root@localhost", "CREATE PROCEDURE p() DROP TABLE u", False),
         ("ddl", "root@localhost", "/* attempted by a stored procedure */ DROP TABLE u", False),
-        ("ddl", "root@localhost", "CREATE PROCEDURE q() ALTER USER ann ...", False),
+        ("ddl", "root@localhost", "CREATE PROCEDURE q() ALTER USER ann IDENTIFIED BY ?", False),
         ("login", "ann", None, True),
         ("login", "ann@%", None, False),
         ("ddl", "ann@%", "DROP TABLE d.t", True),
@@ -213,11 +217,11 @@ def test_tls_is_introduced_by_rolling_restarts():
     assert (entry["user"], entry["text"]) == ("client", "config unset idle_transaction_ms")
 
 
-def certified(directory, port):
-    """A connection to the first API node that presents a certificate."""
+def certified(directory, port, node="api1"):
+    """A connection that presents a certificate."""
     context = ssl.create_default_context(cafile=directory / "ca.pem")
     context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
-    return context.wrap_socket(socket.create_connection(("127.0.0.1", NODES["api1"][port]), 60), server_hostname="localhost")
+    return context.wrap_socket(socket.create_connection(("127.0.0.1", NODES[node][port]), 60), server_hostname="localhost")
 
 
 SCHEMA_CHANGE = json.dumps({"sql": "DROP TABLE IF EXISTS d.missing"})
@@ -229,7 +233,7 @@ GREETINGS = {
 
 
 def is_served(stream, port):
-    request, reply = GREETINGS[port]
+    request, reply = GREETINGS.get(port, (b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", b"HTTP/1.1 200"))
     stream.sendall(request)
     return stream.recv(10000).startswith(reply)
 
@@ -340,8 +344,8 @@ def test_a_node_whose_certificate_was_replaced_before_its_revocation_reconnects(
     def reloads():
         return (DIR / "data1.log").read_text().count("reloaded")
 
-    old, before = shutil.copy(CERTS / "data1/cert.pem", DIR / "old.pem"), reloads()
-    succeeds("certs", "--dir", CERTS, "add", "data1")
+    before = reloads()
+    old = succeeds("certs", "--dir", CERTS, "add", "data1").split("certs revoke ")[1].strip("`\n")
     eventually(lambda: reloads() > before)
     succeeds("certs", "--dir", CERTS, "revoke", old)
     eventually(lambda: "closing the connections of 'data1'" in (DIR / "data2.log").read_text())
@@ -372,22 +376,23 @@ def test_a_node_that_starts_with_an_expired_certificate_picks_up_the_renewed_one
     assert [processes[name].poll() for name in names] == [None] * 3
 
 
-def test_a_revoked_certificate_is_refused_without_a_restart():
-    def pings_redis(directory):
-        try:
-            with certified(directory, "redis_port") as redis:
-                return is_served(redis, "redis_port")
-        except OSError:
-            return False
+def serves(directory, port, node="api1"):
+    try:
+        with certified(directory, port, node) as stream:
+            return is_served(stream, port)
+    except OSError:
+        return False
 
+
+def test_a_revoked_certificate_is_refused_without_a_restart():
     leaked = DIR / "leaked"
     succeeds("certs", "--dir", CERTS, "add", "laptop")
     shutil.copytree(CERTS / "laptop", leaked)
-    assert twofold("--tls", leaked, "show").returncode == 0 and pings_redis(leaked)
+    assert twofold("--tls", leaked, "show").returncode == 0 and serves(leaked, "redis_port")
     succeeds("certs", "--dir", CERTS, "revoke", "laptop")
-    eventually(lambda: twofold("--tls", leaked, "show").returncode != 0 and not pings_redis(leaked))
+    eventually(lambda: twofold("--tls", leaked, "show").returncode != 0 and not serves(leaked, "redis_port"))
     assert "(revoked)" in succeeds("certs", "--dir", CERTS, "show")
-    assert is_ready(WITH_TLS) and pings_redis(CERTS / "client")
+    assert is_ready(WITH_TLS) and serves(CERTS / "client", "redis_port")
     succeeds("certs", "--dir", CERTS, "add", "laptop")
     succeeds("--tls", CERTS / "laptop", "show")
     succeeds("certs", "--dir", CERTS, "add", "other")
@@ -395,6 +400,40 @@ def test_a_revoked_certificate_is_refused_without_a_restart():
     eventually(lambda: twofold("--tls", CERTS / "other", "show").returncode != 0)
     fails("--tls", leaked, "show")
     assert "was not issued" in fails("certs", "--dir", CERTS, "revoke", CERTS / "ca/ca.pem")
+
+
+def test_the_cluster_refuses_the_certificates_of_replaced_and_removed_nodes():
+    def accepts(directory):
+        """Whether a management node, a data node and an API node each accept it."""
+        return [twofold("--tls", directory, "show").returncode == 0, serves(directory, "port", "data1"), serves(directory, "redis_port")]
+
+    def restart(name):
+        processes[name].terminate()
+        processes[name].wait()
+        start(name, ["--tls", CERTS / name])
+
+    # The cluster must follow a renewal, and must not refuse the certificate that it replaces.
+    renewed, reloads = shutil.copytree(CERTS / "data2", DIR / "renewed"), (DIR / "data2.log").read_text().count("reloaded")
+    succeeds("certs", "--dir", CERTS, "add", "data2")
+    eventually(lambda: (DIR / "data2.log").read_text().count("reloaded") > reloads)
+    dead_host = shutil.copytree(CERTS / "data2", DIR / "dead host")
+    # It exits only if it keeps its connections until it has learned of its removal.
+    succeeds(*WITH_TLS, "node", "remove", "mgm3")
+    assert processes["mgm3"].wait(60) == 78
+    eventually(lambda: not any(accepts(CERTS / "mgm3")))
+    time.sleep(2.5)  # The leader looks at each node every 2 s.
+
+    processes["data2"].terminate()
+    processes["data2"].wait()
+    eventually(lambda: twofold(*WITH_TLS, "node", "replace", "data2", "--host", "127.0.0.2").returncode == 0)
+    succeeds("certs", "--dir", CERTS, "add", "data2", "127.0.0.2")
+    assert all(accepts(dead_host))
+    start("data2", ["--tls", CERTS / "data2"])
+    eventually(lambda: not any(accepts(dead_host)))
+    for name in "mgm1", "api1":
+        restart(name)
+    eventually(lambda: is_ready(WITH_TLS))
+    assert not any(accepts(dead_host)) and all(accepts(renewed))
 
 
 suite.run(sys.modules[__name__])

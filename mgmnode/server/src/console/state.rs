@@ -22,14 +22,17 @@ use twofold_mgmnode::{
     events::Entry,
     status::{NodeKind, web_addresses},
 };
-use twofold_proto::config::{Address, ClusterConfig};
+use twofold_proto::{
+    config::{Address, ClusterConfig},
+    ids::NodeId,
+};
 use twofold_runtime::{
     Clock, Credentials,
     clock::wall_clock_ms,
     scrape::{self, Follower, Threads},
 };
 
-use crate::{conditions, service::Service};
+use crate::{conditions, owner::Administration, service::Service};
 
 /// How often the nodes are asked what they do, and the page is told; it is told at once of what the log says.
 pub const EVERY: Duration = Duration::from_secs(2);
@@ -118,17 +121,23 @@ fn read_threads(follower: &mut Follower, metrics: &str) -> Threads {
     threads
 }
 
-/// Follows one node. `running` names the nodes that should answer.
+/// Follows one node's metrics and certificate. `running` names the nodes that should answer.
 async fn follow(
-    name: String,
+    (node, name): (NodeId, String),
     address: Address,
     credentials: Credentials,
+    administration: Administration,
     running: watch::Receiver<BTreeSet<String>>,
     all: Arc<Mutex<Scraped>>,
 ) {
     let (mut follower, mut failures) = (Follower::default(), 0);
     loop {
-        let answer = scrape::read(&address, &credentials).await.map(|answer| without_unused(&answer.text));
+        let answer = scrape::read(&address, &credentials).await.map(|answer| {
+            if let Some(id) = answer.certificate {
+                administration.observe_certificate(node, address.clone(), id);
+            }
+            without_unused(&answer.text)
+        });
         let is_running = running.borrow().contains(&name);
         failures = if answer.is_err() && is_running { failures + 1 } else { 0 };
         let revoked = answer.as_ref().err().and_then(|error| conditions::revoked(&name, error));
@@ -255,7 +264,7 @@ impl Scrapers {
 
     /// Follows the node lists. Unchanged nodes keep their tasks: a new task has no rates yet, which the charts would show
     /// as an outage.
-    fn update(&mut self, config: &ClusterConfig, credentials: &Credentials) {
+    fn update(&mut self, config: &ClusterConfig, credentials: &Credentials, administration: &Administration) {
         let nodes: BTreeMap<String, Address> =
             web_addresses(config).map(|(_, name, address)| (name, address)).collect();
         self.by_node.retain(|name, (address, task)| {
@@ -266,12 +275,13 @@ impl Scrapers {
             is_current
         });
         while self.tasks.try_join_next().is_some() {}
-        for (name, address) in nodes {
+        for ((id, ..), (_, name, address)) in config.nodes().zip(web_addresses(config)) {
             self.by_node.entry(name.clone()).or_insert_with(|| {
                 let task = follow(
-                    name,
+                    (id, name),
                     address.clone(),
                     credentials.clone(),
+                    administration.clone(),
                     self.running.subscribe(),
                     self.scraped.clone(),
                 );
@@ -298,7 +308,7 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
             Ok(()) = logged.changed() => false,
         };
         let config = service.config();
-        scrapers.update(&config, &credentials);
+        scrapers.update(&config, &credentials, &service.administration);
         service.set_full_disks(scrapers.full_disks());
         let consoles: BTreeMap<String, String> = web_addresses(&config)
             .filter(|(kind, ..)| *kind == NodeKind::Management)
