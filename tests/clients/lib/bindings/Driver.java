@@ -198,7 +198,9 @@ final class Driver {
         switch (command) {
             case "connect" -> {
                 var options = new Options().durability(Options.Durability.DISK);
-                cluster = Cluster.connect(word(), options.tls(Path.of(word())).timeout(Duration.ofMillis(number())));
+                var address = word();
+                options.tls(Path.of(word())).timeout(Duration.ofMillis(number())).skipTriggers(number() == 1);
+                cluster = Cluster.connect(address, options);
             }
             case "table" -> table = cluster.table(word(), many(Driver::word).toArray(String[]::new));
             case "begin" -> transaction = cluster.begin(Transaction.Isolation.values()[number()]);

@@ -144,7 +144,7 @@ Strings run(const string &command) {
     Strings results;
     if (command == "connect") {
         const string address = word(), tls = word();
-        cluster = Cluster(address, {tls.c_str(), nullptr, nullptr, 0, uint32_t(number()), false});
+        cluster = Cluster(address, {tls.c_str(), nullptr, nullptr, 0, uint32_t(number()), false, uint8_t(number())});
     } else if (command == "table") {
         const string name = word();
         const Strings columns = many(word);

@@ -72,7 +72,9 @@ async function transfers(first) {
 }
 
 const COMMANDS = {
-  connect: async () => void (cluster = await connect(word(), { tls: word(), timeoutMs: Number(word()) })),
+  connect: async () => {
+    cluster = await connect(word(), { tls: word(), timeoutMs: Number(word()), skipTriggers: word() === "1" });
+  },
   table: () => void (table = cluster.table(word(), many(word))),
   batch: () => cluster.batch(many(operation)),
   batch_settled: () => cluster.batchSettled(many(operation)),

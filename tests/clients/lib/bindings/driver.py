@@ -129,7 +129,9 @@ class Driver:
             case "connect":
                 connect = twofold.aio.connect if IS_ASYNC else twofold.connect
                 address, tls, timeout = self.word(), self.word(), int(self.word()) / 1000
-                self.cluster = await done(connect(address, tls=tls, timeout=timeout, durability="disk"))
+                skips = self.word() == "1"
+                connecting = connect(address, tls=tls, timeout=timeout, durability="disk", skip_triggers=skips)
+                self.cluster = await done(connecting)
             case "table":
                 self.table = self.cluster.table(self.word(), self.many(self.word))
             case "batch" | "batch_settled" | "atomic" as method:

@@ -56,8 +56,8 @@ class Driver:
         assert results and results[0].startswith(f"!{kind} {code}") and text in results[0], (self.name, results)
         return results[0]
 
-    def connect(self, certificate=CERTIFICATE, timeout_ms=60_000):
-        self("connect", ADDRESS, certificate, timeout_ms)
+    def connect(self, certificate=CERTIFICATE, timeout_ms=60_000, skip_triggers=False):
+        self("connect", ADDRESS, certificate, timeout_ms, int(skip_triggers))
 
     def use(self, table, *columns):
         self("table", f"app.{table}", list(columns))
@@ -231,6 +231,16 @@ def test_declarations_are_enforced(do):
     same(sql(state), [("s", 1, 1)])
 
 
+def test_rows_need_a_partition():
+    sql("CREATE TABLE ranges (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (10))")
+    for do in DRIVERS:
+        do.connect()
+        do.use("ranges")
+        do.fails(1023, "no partition", "batch", [op("insert", id="i:10")])
+        do("batch", [op("put", id="i:9")])
+    same(sql("SELECT * FROM ranges"), [(9,)])
+
+
 @in_each_language("documents", "id INT PRIMARY KEY, body LONGTEXT, price DECIMAL(19,4) DEFAULT 1")
 def test_large_values(do):
     body = "s:" + "0123456789" * 150_000
@@ -378,12 +388,35 @@ def test_restricted_certificates():
     for name in "read", "write":
         twofold("certs", "add", "--dir", CERTIFICATE.parent, name, f"--{name}", "app")
     for do in DRIVERS:
-        do.fails(5001, "ca.pem", "connect", ADDRESS, CERTIFICATE.with_name("missing"), 1000)
+        do.fails(5001, "ca.pem", "connect", ADDRESS, CERTIFICATE.with_name("missing"), 1000, 0)
         do.connect(CERTIFICATE.with_name("read"))
         do.fails(1020, "secrets", "table", "other.secrets", [])
         do.use("numbers")
         do.fails(1020, "", "batch", [op("delete", "i:1")])
         same(do("batch", [op("get", "i:1")]), numbers("WHERE id = 1"))
+
+
+def test_a_write_that_would_miss_a_trigger_needs_an_option_and_an_unrestricted_certificate():
+    sql(f"CREATE TABLE guarded ({PAIRS})")
+    sql("CREATE TRIGGER guard BEFORE UPDATE ON guarded FOR EACH ROW SIGNAL SQLSTATE '45000'")
+    twofold("certs", "add", "--dir", CERTIFICATE.parent, "guarded", "--write", "app")
+    for do in DRIVERS:
+        do.connect()
+        do.use("guarded")
+        do("batch", [op("put", id="i:1")])
+        for write in op("put", id="i:1", n="i:1"), op("update", "i:1", n="i:1"):
+            do.fails(1029, "trigger for UPDATE", "batch", [write])
+            do.fails(1029, "trigger for UPDATE", "atomic", [write])
+        do.connect(CERTIFICATE.with_name("guarded"), skip_triggers=True)
+        do.use("guarded")
+        do.fails(1020, "", "batch", [op("update", "i:1", n="i:1")])
+        do.fails(1020, "", "atomic", [op("update", "i:1", n="i:1")])
+        same(sql("SELECT * FROM guarded"), [(1, 7)])
+        do.connect(skip_triggers=True)
+        do.use("guarded")
+        same(do("batch", [op("update_returning", "i:1", n="i:1")]), ["i:1|i:1"])
+        do("atomic", [op("update", "i:1", n="i:2")])
+        do("batch", [op("delete", "i:1")])
 
 
 def test_transfers_survive_a_data_node_kill():
