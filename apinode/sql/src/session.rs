@@ -383,6 +383,11 @@ impl Session {
         }
     }
 
+    /// Like [`Session::with_defaults`], in this time zone.
+    pub(crate) fn with_defaults_in(&self, time_zone: &TimeZone) -> Session {
+        Session { time_zone: time_zone.clone(), ..self.with_defaults() }
+    }
+
     /// Gives a new session the API node's choice of durability.
     pub fn set_node_durability(&mut self, choice: Option<Durability>) {
         (self.durability, self.node_durability) = (choice, choice);

@@ -244,6 +244,12 @@ impl Events {
         self.query(&Statement::new("", "BEGIN".into()), 0);
     }
 
+    /// Sets the time zone, an offset, in which replicas compute the generated columns of the transaction's next rows. Only a
+    /// statement can carry it.
+    pub fn set_time_zone(&mut self, time_zone: String) {
+        self.query(&Statement { time_zone, ..Statement::new("", "SAVEPOINT `time_zone`".into()) }, 0);
+    }
+
     /// Writes row images of one table. The log has the effects of cascades, so replicas must not run them.
     pub fn rows(&mut self, table: &TableEncoder, kind: RowsKind, images: &[u8]) {
         self.event(event::TABLE_MAP, self.audience.flags(), |out| out.extend_from_slice(&table.map));

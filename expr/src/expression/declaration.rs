@@ -2,15 +2,17 @@
 //!
 //! The binder finds a column's declaration in its table. A program's variable or result carries its own, in [`Expr::Declared`].
 
-use twofold_proto::catalog::DeclaredType;
+use twofold_proto::catalog::{ColumnDef, DeclaredType};
 
 use super::{
     Conversion,
     function::{Argument, Call},
     named_function::NamedFunction,
+    store::stored_value,
     tree::Expr,
 };
 use crate::{
+    error::SqlError,
     types::{NumberFormat, SqlType},
     value::Datum,
 };
@@ -38,7 +40,35 @@ pub(super) static SET_BITS: &NamedFunction =
     })
     .repeats();
 
+/// The function of a value and a declared type, for [`Expr::as_column`].
+pub(super) static COLUMN_VALUE: &NamedFunction =
+    &NamedFunction::internal(&["column value"], &[Argument::Any, Argument::Any], SqlType::Null, column_value);
+
+fn column_value(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let declared_type = match DeclaredType::named(&call.text(1)) {
+        // The value stays a local time.
+        DeclaredType::Timestamp(digits) => DeclaredType::DateTime(digits),
+        other => other,
+    };
+    let sql_type =
+        SqlType::of_declared(&declared_type).ok_or_else(|| SqlError::not_supported(&declared_type))?;
+    let column = ColumnDef { declared_type, ..ColumnDef::new("(virtual)", sql_type.column_type()) };
+    let lenient = call.context.within(Vec::new())?;
+    lenient.ignore.set(true);
+    let value = stored_value(&call.values[0], &column, sql_type, 1, &lenient)?;
+    Ok(Datum::from_column(value.borrowed(), column.column_type, sql_type))
+}
+
 impl Expr {
+    /// The value that INSERT IGNORE would give a column, with a TIMESTAMP in local time.
+    #[must_use]
+    pub fn as_column(self, column: &ColumnDef) -> Expr {
+        let declared_type =
+            Expr::Constant(Datum::Text(column.declared_type.to_string()), SqlType::Text(u32::MAX));
+        let value = COLUMN_VALUE.call(vec![self, declared_type]);
+        Expr::Convert(Box::new(value), Conversion::Declare(SqlType::of(column)))
+    }
+
     /// Attaches a declaration to a value of type `of`, if it has members, a format or a spatial type.
     #[must_use]
     pub fn with_declaration(self, of: SqlType, declared: &DeclaredType) -> Expr {

@@ -61,6 +61,7 @@ static INTERNAL: &[&NamedFunction] = &[
     elements::WANTED_ELEMENTS,
     declaration::ENUM_POSITION,
     declaration::SET_BITS,
+    declaration::COLUMN_VALUE,
     cipher::ENCRYPT_IN_MODE,
     cipher::DECRYPT_IN_MODE,
     convert::JSON_INTEGER,

@@ -9,14 +9,13 @@ use mysql_async::prelude::Queryable;
 use twofold_binlog::table::{literal, qualified};
 use twofold_client::handle::Handle;
 use twofold_proto::{
-    catalog::{CatalogTable, TableDef},
-    constraint::{ForeignKey, ReferentialAction},
+    catalog::TableDef,
     format::ClusterVersion,
     ids::Epoch,
     mysql_replication::{BinaryLog, LogPoint, LogStatus},
     way_back::{self, Databases, WayBacks},
 };
-use twofold_sql::{bind::TableName, parse::text::quoted, types::SqlType};
+use twofold_sql::{bind::TableName, parse::text::quoted};
 use twofold_stream::host;
 
 use super::{
@@ -123,48 +122,6 @@ async fn with_other_images(handle: &Handle, source: &mut Source, origin: &Origin
     Ok(found)
 }
 
-/// Warns of stored generated values that the source computed in another time zone than UTC, in tables whose rows a foreign key can
-/// update. Such an update keeps the values here, whereas MySQL computes them again for every row that it gets.
-async fn warn_of_local_times(
-    console: &dyn Console,
-    session: &mut (dyn Session + 'static),
-    origin: &Origin,
-) -> Result<()> {
-    let updates_children =
-        |key: &ForeignKey| key.on_update.writes() || key.on_delete == ReferentialAction::SetNull;
-    let catalog = host::catalog(console.handle()).await?;
-    for table in catalog.tables.iter().map(|table| CatalogTable::from(catalog.entry(table))) {
-        let name = TableName::from_catalog(&table.name);
-        if !origin.databases.contains(&name.database)
-            || !table.constraints.foreign_keys.iter().any(updates_children)
-        {
-            continue;
-        }
-        let instants =
-            table.columns.iter().filter(|column| matches!(SqlType::of(column), SqlType::Timestamp(_)));
-        let instants: Vec<String> = instants.map(|column| quoted(&column.name)).collect();
-        let tests = table.shown_columns().filter_map(|(_, column)| {
-            let expression = &column.generated.as_ref().filter(|it| it.is_stored)?.expression;
-            let reads_instant = instants.iter().any(|instant| expression.contains(instant));
-            reads_instant.then(|| format!("{} <=> ({expression})", quoted(&column.name)))
-        });
-        let (tests, name) = (tests.collect::<Vec<_>>().join(" AND "), qualified(&name));
-        if tests.is_empty() {
-            continue;
-        }
-        // In a WHERE clause, the planner could replace an expression with its column.
-        let count = session.rows(format!("SELECT SUM(NOT ({tests})) FROM {name}")).await?.concat().concat();
-        if !matches!(&*count, "" | "0") {
-            console.warn(&format!(
-                "{count} rows of {name} have stored generated values from another time zone than UTC, which only the old server \
-                 will compute again if a foreign key updates them; to compute them on both sides, run ALTER TABLE {name} FORCE \
-                 after the cutover"
-            ));
-        }
-    }
-    Ok(())
-}
-
 /// A pattern for all tables of a database. A comma would separate two of MariaDB's, so it becomes a wildcard.
 fn pattern(database: &str) -> String {
     format!("{}.%", database.replace('_', "\\_").replace('%', "\\%").replace(',', "_"))
@@ -263,9 +220,6 @@ impl WayBack {
         connected.map_err(|error| {
             error.within("the cutover has not begun, because the source cannot replicate from --way-back")
         })?;
-        if !source.is_mariadb {
-            warn_of_local_times(console, session, origin).await?;
-        }
         let resent = if record.is_some() {
             with_other_images(console.handle(), source, origin).await?
         } else {

@@ -1,6 +1,9 @@
 //! Turns the net changes of an epoch into one transaction.
 
-use std::{cell::Cell, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
 
 use twofold_binlog::write::{Audience, RowsKind, TableEncoder, partitions::is_partitioned};
 use twofold_client::handle::Handle;
@@ -14,6 +17,7 @@ use twofold_proto::{
     value::{Value, ValueRef},
     way_back::WayBack,
 };
+use twofold_sql::{bind::WriterZones, time_zone::TimeZone};
 use twofold_stream::{feed, rows};
 
 use super::{
@@ -31,6 +35,7 @@ pub(super) struct Logged {
     parts: Option<TableId>,
     /// There are two if its old server needs another form of its rows.
     encoders: Vec<(Audience, TableEncoder)>,
+    zones: Option<RefCell<WriterZones>>,
     /// Its AUTO_INCREMENT column.
     pub id_column: Option<u16>,
     /// The counter that replicas have, as far as the events since its last change show.
@@ -60,6 +65,7 @@ impl Logged {
         };
         Ok(Logged {
             id_column: table.auto_increment_column(),
+            zones: WriterZones::of(&schema).map(RefCell::new),
             schema,
             parts: entry.parts,
             encoders,
@@ -117,6 +123,7 @@ impl Transaction<'_> {
         let (mut before, mut after, mut images) =
             (Vec::new(), Vec::new(), vec![Vec::new(); table.encoders.len()]);
         let (may_move, encoder, mut obstacle) = (table.schema.has_unique(), &table.encoders[0].1, None);
+        let mut zone = TimeZone::default();
         for &kind in kinds {
             for net in nets {
                 let is_update = net.before.is_some() && net.after.is_some();
@@ -149,6 +156,17 @@ impl Transaction<'_> {
                     obstacle = Some(found);
                     continue;
                 }
+                let own_zone = table
+                    .zones
+                    .as_ref()
+                    .zip(rows[1].or(rows[0]))
+                    .map(|(zones, row)| zones.borrow_mut().zone_of(row));
+                if let Some(own_zone) = own_zone.filter(|own| *own != zone) {
+                    self.put(table, kind, &mut images).await?;
+                    self.begin().await?;
+                    zone = own_zone;
+                    self.output.events.set_time_zone(zone.to_string());
+                }
                 for ((_, encoder), images) in table.encoders.iter().zip(&mut images) {
                     rows[0].into_iter().for_each(|row| encoder.put_old_row(row, images));
                     rows[1].into_iter().for_each(|row| encoder.put_row(row, images));
@@ -161,6 +179,9 @@ impl Transaction<'_> {
                 }
             }
             self.put(table, kind, &mut images).await?;
+        }
+        if !zone.is_utc() {
+            self.output.events.set_time_zone(TimeZone::default().to_string());
         }
         if let Some(cause) = obstacle {
             self.begin().await?;

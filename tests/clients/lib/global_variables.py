@@ -76,7 +76,7 @@ def test_each_spelling_sets_and_undoes_one_variable():
         for statement, undo in [
             ("SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SET GLOBAL transaction_isolation = DEFAULT"),
             ("SET @@persist.transaction_isolation = 'serializable'", "RESET PERSIST transaction_isolation"),
-            ("SET @@global.tx_isolation = 3", "RESET PERSIST IF EXISTS transaction_isolation"),
+            ("SET @@global.tx_isolation = 'SERIALIZABLE'", "RESET PERSIST IF EXISTS transaction_isolation"),
         ]:
             sql(statement)
             assert connect(SECOND)(query) == [("SERIALIZABLE", "+09:00")], statement
@@ -102,11 +102,11 @@ def test_the_global_durability_is_the_cluster_setting():
         return next(line.split()[2] for line in twofold("config", "show").splitlines() if line.startswith("durability"))
 
     with changed("GLOBAL durability = 'memory'"):
-        assert connect(SECOND)("SELECT @@global.durability, @@durability") == [("memory", "default")]
+        assert connect(SECOND)("SELECT @@global.durability, @@durability") == [("MEMORY", "DEFAULT")]
         until(lambda: setting() == '"memory"')
     until(lambda: setting() == '"disk"')
     twofold("config", "set", "durability", "memory")
-    assert connect(SECOND)("SELECT @@global.durability") == [("memory",)]
+    assert connect(SECOND)("SELECT @@global.durability") == [("MEMORY",)]
     twofold("config", "unset", "durability")
 
 

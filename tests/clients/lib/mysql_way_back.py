@@ -154,11 +154,17 @@ def test_stored_values_from_another_time_zone():
         insert("plain"),
     ]
     for kind in KINDS:
-        with Move(kind, *setup) as move:
-            remedies = re.findall(r"run (ALTER TABLE \S+ FORCE)", move.start().cut_over())
-            assert remedies == (["ALTER TABLE `shop`.`local` FORCE"] if kind == "mysql" else []), remedies
-            move.back([*remedies, "UPDATE p SET id = 2"], "SELECT p, h FROM local", "SELECT p, h FROM utc")
+        with moved(kind, *setup) as move:
+            move.back(["UPDATE p SET id = 2"], "SELECT p, h FROM local", "SELECT p, h FROM utc")
             move.back(["ALTER TABLE parted EXCHANGE PARTITION a WITH TABLE plain"], "SELECT id, h FROM parted")
+            writes = ["BEGIN"]
+            for key, zone in enumerate(["-03:30", "+00:00", "Asia/Tokyo"], 2):
+                writes += [f"SET time_zone = '{zone}'", f"INSERT INTO local (id, at) VALUES ({key}, '2024-07-01 0{key}:00')"]
+            hours = "SELECT h FROM local ORDER BY id"
+            move.back([*writes, "COMMIT", UTC], hours)
+            move.back(["ALTER TABLE local ADD n INT FIRST, FORCE"], hours)
+            assert move.source(hours) == [("12",), ("2",), ("3",), ("4",)]
+            assert move.source("SELECT h FROM parted") == [("12",)]
 
 
 def test_a_rename_keeps_stored_values():

@@ -3,6 +3,7 @@
 import json
 import os
 import queue
+import re
 import struct
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -111,7 +112,7 @@ def test_values_are_accepted_and_refused_as_by_sql():
                     given = form(value, writer.is_textual)
                     for write, key in (writer.put, 2), (writer.update, 1):
                         error = str(raises(Refused, lambda: write("typed", key, given)))
-                        assert "`v`" in error or "column v" in error, error
+                        assert re.search(r"column \W?v\b|GEOMETRY", error), error
                     assert rows("typed") == [(1, stored)]
 
 

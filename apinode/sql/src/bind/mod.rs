@@ -50,7 +50,7 @@ pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;
 pub(crate) use self::queries::delivery::needs_statement;
 #[doc(hidden)]
-pub use self::writes::row_defaults::RowDefaults;
+pub use self::writes::{row_defaults::RowDefaults, writer_zones::WriterZones};
 pub use self::{
     commands::{
         command::Transaction,
@@ -375,7 +375,10 @@ impl<'a> Binder<'a> {
             return Err(SqlError::new(codes::VIEW_OF_TEMPORARY, text));
         }
         match self.schema_of(&name) {
-            Some(schema) => Ok(tree::BoundTable::new(name, alias, schema)),
+            Some(schema) => {
+                let table = tree::BoundTable::new(name, alias, schema);
+                Ok(tree::BoundTable { local_columns: self.local_columns(&table)?, ..table })
+            }
             None if self.stored_view(&name).is_some() => Err(wrong_object(&name, "BASE TABLE")),
             None if name.database == OWN_DATABASE && SystemTable::named(&name).is_some() => {
                 let text = format!("Table '{name}' is read only: it is a system table");

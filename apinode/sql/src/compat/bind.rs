@@ -395,6 +395,7 @@ impl Released for BoundTable {
             triggers,
             column_aliases: _,
             copies_values: _,
+            local_columns: _,
         } = current.clone();
         BoundTable { name, alias, schema, columns, computed: Released::of(&computed), time_zone, triggers }
     }
@@ -412,6 +413,7 @@ impl Released for BoundTable {
             triggers,
             column_aliases: None,
             copies_values: false,
+            local_columns: Vec::new(),
         }
     }
 }

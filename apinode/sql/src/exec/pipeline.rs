@@ -95,7 +95,13 @@ fn needs_time_zone(program: &Program) -> bool {
             grouping.keys.iter().map(|(key, _)| key).chain(arguments).collect()
         }
     };
-    program.filter.iter().chain(key_filters).chain(joins).chain(output).any(crate::plan::zones::parses_dates)
+    program
+        .filter
+        .iter()
+        .chain(key_filters)
+        .chain(joins)
+        .chain(output)
+        .any(crate::rewrite::local_time::parses_dates)
 }
 
 impl<'e> Pipeline<'e> {

@@ -27,11 +27,11 @@ use crate::{
         change::{simple_change, unknown_row},
         filter::push_down,
         point::Point,
-        zones::parses_dates,
     },
     rewrite::{
         conditions::{contains, fold},
         json_text::normalized,
+        local_time::parses_dates,
     },
     types::SqlType,
     value::Datum,

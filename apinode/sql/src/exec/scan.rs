@@ -493,7 +493,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         match for_workers(condition, context) {
             folded
                 if is_pushable_at(&folded, version)
-                    && (is_utc || !crate::plan::zones::parses_dates(&folded)) =>
+                    && (is_utc || !crate::rewrite::local_time::parses_dates(&folded)) =>
             {
                 program.filter.push(folded)
             }

@@ -19,19 +19,22 @@ use crate::{
         store::{POSITION_ZERO, stored_value},
         tree::Expr,
     },
-    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
 
-/// A stored row as a trigger sees it, with each TIMESTAMP in the session's time zone and each JSON column as SQL shows it.
-fn localized(table: &BoundTable, mut row: Vec<Datum>, zone: &TimeZone) -> Vec<Datum> {
+/// A stored row as a trigger sees it, in the session's time zone and with each JSON column as SQL shows it.
+fn localized(table: &BoundTable, mut row: Vec<Datum>, context: &Context<'_>) -> Vec<Datum> {
+    // A BEFORE trigger may have yet to supply what the expression needs.
+    let local = |expr: &Expr| expr.evaluate(&row, context).unwrap_or(Datum::Null);
+    let local: Vec<_> = table.local_columns.iter().map(|(at, expr)| (*at, local(expr))).collect();
     rows::normalize_json(table, &mut row);
     for (value, declared) in row.iter_mut().zip(&table.columns) {
         if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, declared.sql_type) {
-            *at = zone.local(*at);
+            *at = context.time_zone.local(*at);
         }
     }
+    local.into_iter().for_each(|(at, value)| row[at] = value);
     row
 }
 
@@ -75,7 +78,7 @@ fn preview(
         // It may need a value that the trigger has yet to supply.
         _ = rows::compute(table, computed, &mut row, number, &quiet);
     }
-    Ok(localized(table, row, &context.time_zone))
+    Ok(localized(table, row, context))
 }
 
 /// Whether a column with an expression takes its value from it.
@@ -109,7 +112,7 @@ impl Env<'_> {
         old: &[Datum],
         new: &[Datum],
     ) -> Result<Vec<Datum>, SqlError> {
-        let [old, new] = [old, new].map(|row| localized(table, row.to_vec(), &self.context.time_zone));
+        let [old, new] = [old, new].map(|row| localized(table, row.to_vec(), &self.context));
         if !table.triggers.has(event, after) {
             return Ok(new);
         }
@@ -212,7 +215,7 @@ impl Env<'_> {
             );
             seen.truncate(old.len());
             let new = self.fire(table, (TriggerEvent::Update, false), old, &seen).await?;
-            let seen = localized(table, seen, &self.context.time_zone);
+            let seen = localized(table, seen, &self.context);
             for (column, value) in
                 new.iter().enumerate().filter(|(column, _)| !table.columns[*column].is_generated())
             {

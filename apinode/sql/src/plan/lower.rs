@@ -476,6 +476,9 @@ impl Lowering<'_> {
             scope.sequenced[at].1 =
                 source.table().map_or(sequence, |table| primary_key_order(table, &output));
         }
+        if let Some(table) = source.table() {
+            compute_local_columns(table, &mut output);
+        }
         // An outer join replaces a computed value by NULL, so the value must be computed below the join.
         if sources.nullable || output.iter().any(|expr| expr.size() > INLINED_SIZE_MAX) {
             let ids;
@@ -498,12 +501,13 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// The columns of a table as the session sees them.
+    /// The columns of a table as the session sees them, after [`compute_local_columns`].
     pub fn as_seen(&self, table: &BoundTable, columns: Vec<Expr>) -> Vec<Expr> {
-        columns
-            .into_iter()
-            .map(|column| localized(normalized(column, &table.schema), self.time_zone))
-            .collect()
+        let seen = |(at, column)| match table.local_column(at) {
+            Some(_) => column,
+            None => localized(normalized(column, &table.schema), self.time_zone),
+        };
+        columns.into_iter().enumerate().map(seen).collect()
     }
 
     pub fn table(
@@ -771,4 +775,11 @@ pub(super) fn sorted(mut plan: Plan, order: Vec<Order>, bounds: Bounds) -> Plan 
         plan = Node::Limit { input: Box::new(plan), bounds }.into();
     }
     plan
+}
+
+/// Replaces the columns of a scan that depend on the session's time zone by their expressions.
+pub(super) fn compute_local_columns(table: &BoundTable, columns: &mut [Expr]) {
+    for (at, expr) in &table.local_columns {
+        columns[*at] = expr.with_columns(&|read, _| columns[read].clone());
+    }
 }

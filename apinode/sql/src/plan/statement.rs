@@ -392,7 +392,7 @@ impl Lowering<'_> {
         assignments: Option<&Assignments>,
         targets: &mut Vec<Target>,
     ) -> Result<Lowered, SqlError> {
-        let Lowered { plan, output, .. } =
+        let Lowered { plan, mut output, .. } =
             self.table(table, LockMode::Exclusive, WhenLocked::Wait, IndexHints::default())?;
         let is_sequenced = limit.is_some() && order.is_empty()
             || filter.as_ref().is_some_and(uses_variables)
@@ -401,6 +401,7 @@ impl Lowering<'_> {
         if order.is_empty() {
             self.follow_access_path(&sequence);
         }
+        super::lower::compute_local_columns(table, &mut output);
         scope.columns = self.as_seen(table, output);
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;
@@ -516,9 +517,11 @@ impl Lowering<'_> {
         output: &mut Vec<Expr>,
     ) -> Result<Target, SqlError> {
         let width = table.columns.len();
-        let first = &scope.columns[offset];
-        let first = column(json_text::column_of(first).unwrap_or(stored(first)))
-            .expect("a table's columns are columns");
+        let at = usize::from(table.schema.primary_key[0]);
+        let read = &scope.columns[offset + at];
+        let first = column(json_text::column_of(read).unwrap_or(stored(read)))
+            .expect("a key's columns are columns")
+            - at;
         let key = output.len();
         output.push(Expr::Column(first + width, SqlType::Varbinary(u16::MAX.into())));
         let mut assignments = assignments.cloned();

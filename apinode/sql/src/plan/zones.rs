@@ -7,34 +7,11 @@ use super::range::is_indexed;
 
 use crate::{
     bind::tree::From,
-    expression::{
-        Binary, Conversion,
-        function::{Argument, Repeated},
-        tree::Expr,
-    },
-    rewrite::conditions::{conjunction, contains},
+    expression::{Binary, function::Repeated, tree::Expr},
+    rewrite::conditions::conjunction,
     time_zone::TimeZone,
     types::SqlType,
 };
-
-/// Whether an expression reads a date from a string that is not constant. Such a string can have an offset, which is converted to
-/// the session's time zone.
-pub fn parses_dates(expr: &Expr) -> bool {
-    use crate::expression::Function::{Earlier, Later, Part, SignedPart, YearOf};
-    let is_string = |operand: &Expr| operand.bound_type().is_string() && !operand.is_constant();
-    contains(expr, &|part| match part {
-        Expr::Convert(_, Conversion::Declare(_)) => false,
-        Expr::Convert(operand, _) | Expr::Cast(operand, _) => {
-            is_string(operand) && part.bound_type().is_date_or_time()
-        }
-        Expr::Call(function, arguments) => arguments.iter().enumerate().any(|(at, argument)| {
-            let takes_any_time = matches!(function, Later | Earlier | Part | SignedPart | YearOf);
-            is_string(argument)
-                && (takes_any_time || matches!(function.argument(at), Argument::Date | Argument::Time))
-        }),
-        _ => false,
-    })
-}
 
 /// The stored value behind an expression that `localized` has made of a column.
 pub fn stored(expr: &Expr) -> &Expr {

@@ -28,8 +28,8 @@ use crate::{
     },
     exec::statement::Compiled,
     expression::{Conversion, tree::Expr},
-    plan::{access_path::as_own, point::equated, zones::parses_dates},
-    rewrite::{conditions::contains, json_text::normalized},
+    plan::{access_path::as_own, point::equated},
+    rewrite::{conditions::contains, json_text::normalized, local_time::parses_dates},
     types::{Declared, NumberFormat, SqlType},
     value::Datum,
 };
@@ -289,16 +289,18 @@ impl Translator<'_> {
 /// A statement without expressions.
 fn statement_on(table: &BoundTable, kind: OperationKind) -> Option<RowStatement> {
     // The cluster client assembles large values, and the runner tracks temporary tables.
-    (table.schema.parts().is_none() && !table.schema.is_hidden()).then(|| RowStatement {
-        kind,
-        lock: LockMode::None,
-        table: table.schema.id,
-        schema_version: table.schema.version,
-        key: Vec::new(),
-        columns: Vec::new(),
-        filter: Vec::new(),
-        assignments: Vec::new(),
-    })
+    (table.schema.parts().is_none() && !table.schema.is_hidden() && table.local_columns.is_empty()).then(
+        || RowStatement {
+            kind,
+            lock: LockMode::None,
+            table: table.schema.id,
+            schema_version: table.schema.version,
+            key: Vec::new(),
+            columns: Vec::new(),
+            filter: Vec::new(),
+            assignments: Vec::new(),
+        },
+    )
 }
 
 fn selected(select: &Select) -> Option<ByKey<'_>> {

@@ -18,7 +18,7 @@ use super::{
     ddl::{define::ensure, rebuild::Rebuild},
 };
 use crate::{
-    bind::{TableAlteration, keeps_meaning, table_text::TableText},
+    bind::{TableAlteration, WriterZones, keeps_meaning, table_text::TableText},
     charset::Charset,
     collation::UTF8MB4,
     collator,
@@ -126,12 +126,12 @@ impl Runner {
         Err(SqlError::new(codes::ROW_TOO_LARGE, text))
     }
 
-    /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. An old server computes stored generated
+    /// Whether an ALTER TABLE must rebuild its table, so that the log can carry the rows. A replica computes stored generated
     /// columns again whenever it copies a table, which it does for many changes that are made in place here.
     pub(crate) fn must_rebuild_for_log(&self, alteration: &TableAlteration) -> bool {
         let TableAlteration { old, new, .. } = alteration;
         self.enters_way_back(old, new)
-            || old.has_way_back()
+            || (old.has_way_back() || old.def().is_logged() && WriterZones::of(old).is_some())
                 && new.has_stored_generated()
                 && (alteration.may_validate_rows() || layout(old.def()) != layout(new))
     }
@@ -155,6 +155,7 @@ impl Runner {
                 .is_some_and(|it| new.columns.iter().any(|column| may_differ(column, it.is_mariadb)));
         self.enters_way_back(old, new)
             || is_found_by_such_values
+            || old.def().is_logged() && Schema::of(new).is_ok_and(|new| WriterZones::of(&new).is_some())
             || old.def().is_logged() && starts_with_row_id(old.def()) && !starts_with_row_id(new)
             || old.def().is_logged()
                 && !columns.all(|(at, column)| {

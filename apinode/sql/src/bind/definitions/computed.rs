@@ -1,13 +1,13 @@
 //! Generated columns and default expressions. The catalog stores their text, which every statement that needs them binds again.
 //!
-//! A generated column must have the same value whichever session writes its row, so its expression is bound and evaluated with
-//! default settings, in UTC.
+//! The expression of a generated column is bound and evaluated with default settings, except for the [time zone](super::zoned).
 
 use std::sync::Arc;
 
 use sqlparser::ast;
 use twofold_proto::{catalog::TableDef, schema::Schema, stored_program::TriggerEvent};
 
+use super::zoned::in_zone;
 use crate::{
     bind::{
         Binder, TableName,
@@ -23,6 +23,7 @@ use crate::{
     rewrite::{json_text::with_normal_columns, local_time::localized},
     session::Duty,
     sql_mode::SqlMode,
+    time_zone::TimeZone,
     types::Computed,
     value::Datum,
 };
@@ -128,14 +129,16 @@ impl Binder<'_> {
         table: &BoundTable,
         wants_default: impl Fn(usize) -> bool,
     ) -> Result<Vec<(usize, Expr)>, SqlError> {
-        let mut pending = Vec::new();
+        let (mut pending, zone) = (Vec::new(), self.session.time_zone());
+        let local = self.local_columns(table)?;
         for (at, declared) in
             table.columns.iter().enumerate().filter(|(_, declared)| declared.computed.is_some())
         {
-            if (declared.is_generated() || wants_default(at))
-                && let Some((role, text)) = declared.computed.zip(table.schema.column(at).expression())
-            {
-                let expr = self.column_expression(table, at, role, text)?;
+            if declared.is_generated() || wants_default(at) {
+                let expr = match declared.computed {
+                    Some(Computed::Virtual) => self.column_expression(table, at, &TimeZone::default())?,
+                    _ => in_zone(&self.column_expression(table, at, zone)?, zone, &local),
+                };
                 pending.push((at, rows::needed([&expr]), expr));
             }
         }
@@ -149,21 +152,23 @@ impl Binder<'_> {
         Ok(ordered)
     }
 
-    fn column_expression(
+    /// Binds the expression of a column. It has yet to convert the TIMESTAMP columns that it reads to this zone.
+    pub(super) fn column_expression(
         &self,
         table: &BoundTable,
         column: usize,
-        role: Computed,
-        text: &str,
+        zone: &TimeZone,
     ) -> Result<Expr, SqlError> {
-        let (name, is_default) = (&table.schema.column(column).name, role == Computed::Default);
+        let definition = table.schema.column(column);
+        let (name, text) = (&definition.name, definition.expression().expect("the column is computed"));
+        let is_default = table.columns[column].computed == Some(Computed::Default);
         let subject =
             if is_default { "Default value expression of column" } else { "Expression of generated column" };
         let error = |code, problem: &str| SqlError::new(code, format!("{subject} '{name}' {problem}"));
         if Scanner::of(text).has_variable() {
             return Err(error(codes::EXPRESSION_VARIABLE, "cannot refer user or system variables."));
         }
-        let mut session = if is_default { self.session.clone() } else { self.session.with_defaults() };
+        let mut session = if is_default { self.session.clone() } else { self.session.with_defaults_in(zone) };
         (session.sql_mode, session.charsets.connection) = (SqlMode::default(), Encoding::default());
         let (parsed, expr) = parse_expression(text)?;
         let binder = Binder::new(self.tables, &session, self.now, &parsed);
@@ -210,8 +215,7 @@ impl Binder<'_> {
                 _ => continue,
             });
         }
-        let bound = if session.has_innodb_profile() { with_normal_columns(bound) } else { bound };
-        Ok(localized(bound, session.time_zone()))
+        Ok(if session.has_innodb_profile() { with_normal_columns(bound) } else { bound })
     }
 
     /// `DEFAULT(column)`.

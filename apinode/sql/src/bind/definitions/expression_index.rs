@@ -34,7 +34,10 @@ use crate::{
         typing::{characters, integer_digits},
     },
     parse::parse_expression,
-    rewrite::conditions::{contains, map_operands},
+    rewrite::{
+        conditions::{contains, map_operands},
+        local_time::parses_dates,
+    },
     types::SqlType,
 };
 
@@ -214,7 +217,8 @@ impl Binder<'_> {
             let source = &sources[*source];
             let Some(table) = source.table() else { continue };
             for at in (0..table.columns.len()).filter(|&at| table.columns[at].is_generated()) {
-                let is_exact = |expr: &Expr| is_stored_exactly(expr, self.session.time_zone().is_utc());
+                let is_exact =
+                    |expr: &Expr| is_stored_exactly(expr, table, self.session.time_zone().is_utc());
                 let Some(expr) = self.indexed_expression(table, at)?.filter(is_exact) else {
                     continue;
                 };
@@ -253,17 +257,23 @@ impl Binder<'_> {
             (SqlType::Date, SqlType::Date) => true,
             _ => false,
         };
-        Ok((keeps_values && !matches!(expr, Expr::Column(..))).then_some(expr))
+        // Rows hold a VIRTUAL column in UTC, and a STORED one in any zone.
+        let has_own_zone =
+            table.local_column(at).is_some() || generated.is_stored && self.zoned_columns(table)?[at];
+        Ok((keeps_values && !has_own_zone && !matches!(expr, Expr::Column(..))).then_some(expr))
     }
 }
 
 /// Whether a generated column has the value that the expression has in this session. A quotient has more digits than its column,
-/// and a column is generated from a TIMESTAMP in UTC.
-fn is_stored_exactly(expr: &Expr, is_utc: bool) -> bool {
+/// and the expression of an index is evaluated in UTC.
+fn is_stored_exactly(expr: &Expr, table: &BoundTable, is_utc: bool) -> bool {
     !expr.is_constant()
-        && !contains(expr, &|part| {
-            matches!(part, Expr::Binary(Binary::Divide, ..))
-                || !is_utc && matches!(part, Expr::Column(_, SqlType::Timestamp(_)))
+        && (is_utc || !parses_dates(expr))
+        && !contains(expr, &|part| match part {
+            Expr::Binary(Binary::Divide, ..) => true,
+            Expr::Column(_, SqlType::Timestamp(_)) => !is_utc,
+            Expr::Column(at, _) => table.local_column(*at).is_some(),
+            _ => false,
         })
 }
 

@@ -37,3 +37,4 @@ pub mod table_text;
 pub(super) mod view_definition;
 pub(super) mod view_statement;
 pub(super) mod view_text;
+pub(super) mod zoned;

@@ -9,6 +9,7 @@ use twofold_proto::schema::Schema;
 use super::{TableName, Triggers};
 use crate::{
     expression::tree::Expr,
+    rewrite::{json_text::normalized, local_time::localized},
     time_zone::TimeZone,
     types::{Declared, SqlType},
 };
@@ -35,6 +36,9 @@ pub struct BoundTable {
     pub(crate) column_aliases: Option<Arc<[Option<String>]>>,
     /// Whether the statement assigns values that another table has already stored.
     pub(crate) copies_values: bool,
+    /// The VIRTUAL columns that depend on the session's time zone, unless that is UTC, in which rows hold them. Each has an
+    /// expression of the row's other columns.
+    pub(crate) local_columns: Vec<(usize, Expr)>,
 }
 
 impl BoundTable {
@@ -51,7 +55,23 @@ impl BoundTable {
             triggers: Triggers::default(),
             column_aliases: None,
             copies_values: false,
+            local_columns: Vec::new(),
         }
+    }
+
+    /// The expression of one of the `local_columns`.
+    pub(crate) fn local_column(&self, column: usize) -> Option<&Expr> {
+        self.local_columns.iter().find(|(at, _)| *at == column).map(|(_, expr)| expr)
+    }
+
+    /// An expression of one or more of its stored rows in succession, which sees their columns as a session in this zone does.
+    pub(crate) fn as_seen(&self, expr: &Expr, zone: &TimeZone) -> Expr {
+        expr.with_columns(&|index, of| match self.local_column(index % self.columns.len()) {
+            Some(local) => {
+                local.with_columns(&|at, of| Expr::Column(index - index % self.columns.len() + at, of))
+            }
+            None => localized(normalized(Expr::Column(index, of), &self.schema), zone),
+        })
     }
 
     /// The name of a column in the statement, or else its own.

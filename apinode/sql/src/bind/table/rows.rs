@@ -22,7 +22,7 @@ use crate::{
         tree::Expr,
     },
     time_zone::TimeZone,
-    types::{Declared, SqlType},
+    types::{Computed, Declared, SqlType},
     value::Datum,
 };
 
@@ -132,7 +132,7 @@ pub fn compute(
 ) -> Result<Value, SqlError> {
     let (definition, declared) = (table.schema.column(*column), table.columns[*column]);
     let mut own = context.within(Vec::new())?;
-    if declared.is_generated() {
+    if declared.computed == Some(Computed::Virtual) {
         own.time_zone = TimeZone::default();
     }
     let value = expr
@@ -248,9 +248,9 @@ pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)
 }
 
 /// The row's values as expressions know them.
-pub fn datums(table: &BoundTable, values: &[Value]) -> Vec<Datum> {
+pub fn datums(table: &BoundTable, values: &[ValueRef<'_>]) -> Vec<Datum> {
     let columns = table.schema.def().columns.iter().zip(&table.columns);
-    let datum = |(value, (column, declared)): (&Value, (&ColumnDef, &Declared))| {
+    let datum = |(value, (column, declared)): (&ValueRef<'_>, (&ColumnDef, &Declared))| {
         Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
     };
     values.iter().zip(columns).map(datum).collect()

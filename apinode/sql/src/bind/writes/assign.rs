@@ -17,7 +17,7 @@ use crate::{
     },
     collator::Derivation,
     expression::{Function, store::POSITION_ZERO, tree::Expr},
-    rewrite::{json_text::normalized, local_time::localized},
+    rewrite::local_time::localized,
     types::SqlType,
 };
 
@@ -120,9 +120,7 @@ impl Binder<'_> {
                         .filter_map(|(_, value)| value.as_mut())
                         .chain(subqueries.flatten())
                     {
-                        convert(value, |expr| {
-                            localized(normalized(expr, &insert.table.schema), self.session.time_zone())
-                        });
+                        convert(value, |expr| insert.table.as_seen(&expr, self.session.time_zone()));
                     }
                 }
             }

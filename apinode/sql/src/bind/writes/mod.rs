@@ -9,3 +9,4 @@ pub(super) mod upsert;
 pub(super) mod view_merge;
 pub(super) mod view_write;
 pub(super) mod write;
+pub(super) mod writer_zones;

@@ -143,7 +143,8 @@ impl Binder<'_> {
         let mut conditions = Vec::new();
         for text in [visible, selected_condition(table, selected)?].into_iter().flatten() {
             // The planner makes each TIMESTAMP a local time, but a row's partition is the same in every time zone.
-            let condition = self.on_row(table, &text)?.with_columns(&|at, of| match of {
+            let condition = self.with_stored_virtuals(table, self.on_row(table, &text)?)?;
+            let condition = condition.with_columns(&|at, of| match of {
                 SqlType::Timestamp(_) => {
                     Expr::Column(at, of).to_utc(self.session.time_zone(), Repeated::First)
                 }

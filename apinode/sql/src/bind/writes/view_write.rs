@@ -35,7 +35,6 @@ use crate::{
     error::{SqlError, codes},
     expression::tree::Expr,
     privilege::{Privilege, Privileges},
-    rewrite::{json_text::normalized, local_time::localized},
 };
 
 /// The table behind the view of an INSERT.
@@ -348,10 +347,7 @@ impl Binder<'_> {
     ) -> Result<Expr, SqlError> {
         let unsupported =
             || SqlError::not_supported(format_args!("{purpose} for a view with a join or a subquery"));
-        Ok(localized(
-            normalized(view.merged.on_row(conditions).ok_or_else(unsupported)?, &table.schema),
-            self.session.time_zone(),
-        ))
+        Ok(table.as_seen(&view.merged.on_row(conditions).ok_or_else(unsupported)?, self.session.time_zone()))
     }
 
     /// Checks the privileges on the views and the table below the view `name`, which a statement changes. In a join, that is the

@@ -9,7 +9,7 @@ pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
 }
 
 pub fn parses_dates(expr: &Expr) -> bool {
-    zones::parses_dates(&expr.current())
+    local_time::parses_dates(&expr.current())
 }
 
 pub fn restated(expr: Expr, zone: &TimeZone) -> Expr {

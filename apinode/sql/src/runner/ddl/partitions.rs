@@ -253,14 +253,10 @@ impl Runner {
             )
             .into());
         }
-        // An old MySQL server computes the generated columns of every row that it gets, whatever the log says.
-        let way_backs = self.handle().tables().definitions().way_backs();
-        let has_old_mysql = |name: &str| way_backs.of_table(name).is_some_and(|old| !old.is_mariadb);
-        let keeps_stored = !has_old_mysql(&schema.name) && !has_old_mysql(&other.catalog());
         let stored = schema
             .def()
             .shown_columns()
-            .filter(|(_, column)| column.generated.as_ref().is_none_or(|it| it.is_stored && keeps_stored));
+            .filter(|(_, column)| column.generated.as_ref().is_none_or(|it| it.is_stored));
         let columns = stored.map(|(_, column)| quoted(&column.name)).collect::<Vec<_>>().join(",");
         let buffer = TableName { table: format!("exchange {:x}", self.handle().entropy()), ..other.clone() };
         let [table, other, buffer] = [&TableName::from_catalog(&schema.name), other, &buffer].map(qualified);

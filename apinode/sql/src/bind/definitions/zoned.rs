@@ -1,0 +1,92 @@
+//! Generated columns that depend on the time zone.
+//!
+//! A STORED column is computed in its writer's zone. A VIRTUAL one is kept in UTC, for indexes, partitions and other protocols,
+//! and a reader in another zone computes it again.
+
+use crate::{
+    bind::{Binder, table::rows, tree::BoundTable},
+    error::SqlError,
+    expression::tree::Expr,
+    rewrite::{
+        conditions::contains,
+        local_time::{localized, parses_dates},
+    },
+    time_zone::TimeZone,
+    types::{Computed, SqlType},
+};
+
+/// The most parts of a VIRTUAL column's expression, with those of the others that it reads.
+const EXPANDED_MAX: usize = 10_000;
+
+/// An expression of a stored row that sees TIMESTAMP columns in this zone, and takes the `local` columns from their expressions.
+pub(super) fn in_zone(expr: &Expr, zone: &TimeZone, local: &[(usize, Expr)]) -> Expr {
+    expr.with_columns(&|column, of| match local.iter().find(|(at, _)| *at == column) {
+        Some((_, computed)) => computed.clone(),
+        None => localized(Expr::Column(column, of), zone),
+    })
+}
+
+impl Binder<'_> {
+    /// For each column, whether it is generated and depends on the time zone.
+    pub(in crate::bind) fn zoned_columns(&self, table: &BoundTable) -> Result<Vec<bool>, SqlError> {
+        let mut is_zoned = vec![false; table.columns.len()];
+        for (at, declared) in
+            table.columns.iter().enumerate().filter(|(_, it)| it.is_generated() && !it.is_hidden)
+        {
+            let expr = self.column_expression(table, at, &TimeZone::default())?;
+            let is_virtual = |at: usize| table.columns[at].computed == Some(Computed::Virtual);
+            // Few strings have an offset. In MySQL too, an index does not follow the reader's zone.
+            let may_see_offset = (parses_dates(&expr)
+                || declared.sql_type.is_temporal() && expr.bound_type().is_string())
+                && !(is_virtual(at)
+                    && table.schema.indexes.iter().any(|index| index.columns.contains(&(at as u16))));
+            is_zoned[at] = may_see_offset
+                || matches!(declared.sql_type, SqlType::Timestamp(_))
+                || contains(&expr, &|part| matches!(part, Expr::Column(_, SqlType::Timestamp(_))))
+                || rows::needed([&expr])
+                    .into_iter()
+                    .map(usize::from)
+                    .any(|read| is_zoned[read] && is_virtual(read))
+                || expr != self.column_expression(table, at, &TimeZone::fixed(3600))?;
+        }
+        Ok(is_zoned)
+    }
+
+    /// See [`BoundTable::local_columns`].
+    pub(in crate::bind) fn local_columns(&self, table: &BoundTable) -> Result<Vec<(usize, Expr)>, SqlError> {
+        let zone = self.session.time_zone();
+        if zone.is_utc() { Ok(Vec::new()) } else { self.zoned_virtuals(table, zone) }
+    }
+
+    /// Replaces the table's local columns by expressions of the values that its rows hold.
+    pub(in crate::bind) fn with_stored_virtuals(
+        &self,
+        table: &BoundTable,
+        expr: Expr,
+    ) -> Result<Expr, SqlError> {
+        if table.local_columns.is_empty() {
+            return Ok(expr);
+        }
+        let utc = TimeZone::default();
+        Ok(in_zone(&expr, &utc, &self.zoned_virtuals(table, &utc)?))
+    }
+
+    fn zoned_virtuals(&self, table: &BoundTable, zone: &TimeZone) -> Result<Vec<(usize, Expr)>, SqlError> {
+        let is_virtual = |at: &usize| table.columns[*at].computed == Some(Computed::Virtual);
+        let (mut virtuals, mut local) = ((0..table.columns.len()).filter(is_virtual).peekable(), Vec::new());
+        let is_zoned = if virtuals.peek().is_some() { self.zoned_columns(table)? } else { Vec::new() };
+        for at in virtuals.filter(|at| is_zoned[*at]) {
+            let (expr, column) =
+                (in_zone(&self.column_expression(table, at, zone)?, zone, &local), table.schema.column(at));
+            if expr.size() > EXPANDED_MAX {
+                let what = format_args!(
+                    "generated column '{}' with over {EXPANDED_MAX} terms, outside UTC",
+                    column.name
+                );
+                return Err(SqlError::not_supported(what));
+            }
+            local.push((at, expr.as_column(column)));
+        }
+        Ok(local)
+    }
+}
