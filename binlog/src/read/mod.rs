@@ -100,7 +100,7 @@ pub enum Step {
     Idle,
     /// It must commit likewise, make the change, and then call [`Follower::defined`]. An error says why a person has to do that.
     Define(Result<Box<Definition>, Invalid>),
-    /// Like [`Step::Boundary`], after a statement about accounts, which is not applied.
+    /// Like [`Step::Boundary`], after a statement about accounts.
     Account,
     /// Like [`Step::Boundary`], after the XA transaction with this ID was prepared. It has no rows of followed tables.
     Prepared(String),

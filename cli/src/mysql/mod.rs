@@ -75,6 +75,13 @@ struct Jobs {
     jobs: u8,
 }
 
+#[derive(Args)]
+struct Globals {
+    /// Do not give the cluster the source's time zone, isolation level, SQL mode and other global variables
+    #[arg(long)]
+    keep_globals: bool,
+}
+
 #[derive(Subcommand)]
 enum Command {
     /// Reports what would stop a move, and changes nothing. Reads every row at the source. Exits with 1 on a problem
@@ -86,6 +93,8 @@ enum Command {
         /// Check only for an import without --follow
         #[arg(long)]
         no_follow: bool,
+        #[command(flatten)]
+        globals: Globals,
     },
     /// Copies tables, rows, views, stored programs and events from one snapshot
     Import {
@@ -96,9 +105,11 @@ enum Command {
         /// Leave a link that applies the source's binary log. The databases are read-only until the cutover
         #[arg(long)]
         follow: bool,
-        /// Also copy the accounts other than root, with their grants
+        /// Also copy the accounts other than root, with their grants. A link follows their changes
         #[arg(long)]
         accounts: bool,
+        #[command(flatten)]
+        globals: Globals,
         #[command(flatten)]
         link: Link,
         #[command(flatten)]
@@ -136,6 +147,8 @@ enum Command {
         /// Do not compare both sides first, even if that has not been done since the last schema change
         #[arg(long)]
         no_verify: bool,
+        #[command(flatten)]
+        globals: Globals,
         #[command(flatten)]
         jobs: Jobs,
     },
@@ -229,9 +242,10 @@ impl Command {
     async fn run(self, console: &Console, keys: &Keys) -> Result<bool> {
         let handle = &console.handle;
         match self {
-            Command::Check { from, databases, no_follow } => {
+            Command::Check { from, databases, no_follow, globals } => {
                 let (settings, scope) = from.with_scope(databases)?;
-                let mut findings = check(console, &settings, &scope, !no_follow).await?.0;
+                let mut findings =
+                    check(console, &settings, &scope, !no_follow, globals.keep_globals).await?.0;
                 console.progress.clear();
                 findings.sort_by_key(|(level, _)| *level);
                 for (level, text) in &findings {
@@ -245,13 +259,21 @@ impl Command {
                 );
                 return Ok(count(Level::Problem) == 0);
             }
-            Command::Import { from, databases, follow, accounts, link, jobs } => {
+            Command::Import { from, databases, follow, accounts, globals, link, jobs } => {
                 let (settings, scope) = from.with_scope(databases)?;
                 let (follow, jobs) =
                     (follow.then(|| encrypted(&settings, keys)).transpose()?, jobs.jobs.into());
-                Import { name: &link.name, settings: &settings, scope, follow, has_accounts: accounts, jobs }
-                    .run(console)
-                    .await?;
+                Import {
+                    name: &link.name,
+                    settings: &settings,
+                    scope,
+                    follow,
+                    has_accounts: accounts,
+                    keeps_globals: globals.keep_globals,
+                    jobs,
+                }
+                .run(console)
+                .await?;
             }
             Command::Verify { from, link, jobs } => {
                 let jobs = jobs.jobs.into();
@@ -286,11 +308,13 @@ impl Command {
                 timeout,
                 max_pause,
                 no_verify,
+                globals,
                 jobs,
             } => {
                 let cutover = Cutover {
                     name: &link.name,
                     settings: &from.or_stored(handle, &link.name, keys).await?,
+                    keeps_globals: globals.keep_globals,
                     stops_writes: !keep_source_writable,
                     way_back: way_back.map(|address| (address.host, address.port)),
                     timeout: Duration::from_secs(timeout.into()),

@@ -123,9 +123,7 @@ impl Command {
                     "removed link `{name}`; its databases are writable, and no longer follow the source"
                 );
                 for table in incomplete {
-                    eprintln!(
-                        "warning: table `{table}` was being copied again, so it is missing or incomplete"
-                    );
+                    eprintln!("warning: table `{table}` was being copied again, so it is missing");
                 }
             }
             Command::Remove(Name { name }) => {

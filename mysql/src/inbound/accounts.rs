@@ -1,14 +1,23 @@
-//! Copies accounts and their grants.
+//! Copies accounts and their grants, and follows their changes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
 use twofold_binlog::table::literal;
+use twofold_proto::placement::KeyHash;
 use twofold_sql::privilege::Privilege;
 
-use super::{Console, Session, source::Source};
+use super::{
+    Console, Session,
+    link::{self, Origin},
+    source::Source,
+    writer,
+};
 use crate::Result;
 
 const NATIVE: &str = "mysql_native_password";
+const NO_SUCH_GRANT: u16 = 1141;
 const NO_SUCH_TABLE: u16 = 1146;
-const ALREADY_EXISTS: u16 = 1396;
 
 /// A line of SHOW GRANTS.
 pub(super) struct Grant<'a> {
@@ -51,12 +60,35 @@ fn translated(privilege: &str) -> Option<&str> {
     }
 }
 
-/// Copies all accounts but `root` and the server's own. From MariaDB, it omits roles and locked accounts. Returns their number.
-pub(super) async fn copy(
-    console: &dyn Console,
-    source: &mut Source,
-    session: &mut (dyn Session + 'static),
-) -> Result<usize> {
+/// What a link remembers about an account of the source.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Followed {
+    /// The cluster has its own account of this name.
+    Skipped,
+    /// It may have been created here.
+    Begun,
+    /// It was copied when the source had these digests of its password hash, if that can be copied, and of the rest.
+    Copied { password: Option<u64>, rights: u64 },
+}
+
+struct Account {
+    hash: Option<String>,
+    /// Its clauses of ALTER USER.
+    options: String,
+    grants: Vec<String>,
+    default_roles: Vec<String>,
+}
+
+fn digest(text: &str) -> u64 {
+    u128::from_le_bytes(KeyHash::of(text.as_bytes()).0) as u64
+}
+
+fn name_in(row: &[String]) -> String {
+    format!("{}@{}", literal(&row[0]), literal(&row[1].to_lowercase()))
+}
+
+/// All accounts but `root` and the server's own. From MariaDB, it omits roles and locked accounts.
+async fn list(source: &mut Source) -> Result<BTreeMap<String, Account>> {
     let query = match source.is_mariadb {
         true => {
             "SELECT user, host, JSON_VALUE(priv, '$.plugin'), JSON_VALUE(priv, '$.authentication_string'), \
@@ -68,60 +100,164 @@ pub(super) async fn copy(
              WHERE account_locked = 'N' OR user NOT LIKE 'mysql.%'"
         }
     };
-    let mut copied = Vec::new();
+    // MySQL 5.7 and MariaDB lack this table.
+    let roles = match source
+        .rows("SELECT user, host, default_role_user, default_role_host FROM mysql.default_roles")
+        .await
+    {
+        Err(error) if error.number == NO_SUCH_TABLE => Vec::new(),
+        roles => roles?,
+    };
+    let mut accounts = BTreeMap::new();
     for row in source.rows(query).await?.iter().filter(|row| !["root", ""].contains(&&*row[0])) {
-        let (account, hash) = (format!("{}@{}", literal(&row[0]), literal(&row[1])), &row[3]);
-        let has_password = row[2] == NATIVE && hash.starts_with('*');
-        let password = match has_password {
-            true => format!("PASSWORD {}", literal(hash)),
-            false => literal(&super::way_back::random_password()?),
+        let name = name_in(row);
+        let grants = match source.rows(&format!("SHOW GRANTS FOR {name}")).await {
+            // It has just been dropped.
+            Err(error) if error.number == NO_SUCH_GRANT => continue,
+            grants => grants?.concat(),
         };
-        let tls = if row[4] == "1" { " REQUIRE SSL" } else { "" };
-        let lock = if row[5] == "1" { " ACCOUNT LOCK" } else { "" };
-        match session.execute(format!("CREATE USER {account} IDENTIFIED BY {password}{tls}{lock}")).await {
-            Err(error) if error.is_temporary => return Err(error),
-            Err(error) => {
-                let cause = if error.number == ALREADY_EXISTS { "it exists already" } else { &error.text };
-                console.warn(&format!("account {account} was not copied: {cause}"));
+        let (tls, lock) =
+            (if row[4] == "1" { "SSL" } else { "NONE" }, if row[5] == "1" { "LOCK" } else { "UNLOCK" });
+        let account = Account {
+            hash: Some(row[3].clone()).filter(|hash| row[2] == NATIVE && hash.starts_with('*')),
+            options: format!("REQUIRE {tls} ACCOUNT {lock}"),
+            // MariaDB prints the password's hash there.
+            grants: grants.iter().map(|line| line.replace(&row[3], "")).collect(),
+            default_roles: roles
+                .iter()
+                .filter(|role| role[..2] == row[..2])
+                .map(|role| name_in(&role[2..]))
+                .collect(),
+        };
+        accounts.insert(name, account);
+    }
+    Ok(accounts)
+}
+
+/// Applies what has changed in the source's accounts since `origin` has recorded them, and returns the number of those that it has
+/// written. Changes that were made here last until the source changes the same account. The record is stored with the `link`.
+pub(super) async fn follow(
+    console: &dyn Console,
+    source: &mut Source,
+    link: Option<&str>,
+    origin: &mut Origin,
+) -> Result<usize> {
+    let store = async |origin: &Origin| match link {
+        Some(link) => link::set_origin(console.handle(), link, origin).await,
+        None => Ok(()),
+    };
+    let (accounts, session) = (list(source).await?, &mut *writer(console).await?);
+    let own: BTreeSet<_> =
+        session.rows("SELECT user, host FROM mysql.user").await?.iter().map(|row| name_in(row)).collect();
+    let known = origin.accounts.get_or_insert_default();
+    for name in accounts.keys() {
+        known.entry(name.clone()).or_insert_with(|| match own.contains(name) {
+            true => {
+                console.warn(&format!("account {name} was not copied: it exists already"));
+                Followed::Skipped
+            }
+            false => Followed::Begun,
+        });
+    }
+    // Otherwise a new account would seem to be the cluster's own after a failure.
+    store(origin).await?;
+
+    let (mut known, mut granted) = (origin.accounts.clone().unwrap_or_default(), Vec::new());
+    for (name, _) in
+        known.iter().filter(|(name, it)| **it != Followed::Skipped && !accounts.contains_key(*name))
+    {
+        session.execute(format!("DROP USER IF EXISTS {name}")).await?;
+    }
+    known.retain(|name, _| accounts.contains_key(name));
+    let mut count = 0;
+    for ((name, account), followed) in accounts.iter().zip(known.values_mut()) {
+        let rights = digest(
+            &[&[account.options.clone()][..], &account.grants, &account.default_roles].concat().join("\n"),
+        );
+        let password = account.hash.as_deref().map(digest);
+        let (has_password, has_rights) = match *followed {
+            Followed::Skipped => continue,
+            Followed::Copied { password: old, rights: old_rights } if own.contains(name) => {
+                (old == password, old_rights == rights)
+            }
+            Followed::Copied { password: old, rights: old_rights }
+                if (old, old_rights) == (password, rights) =>
+            {
                 continue;
             }
-            Ok(_) => copied.push((
-                account.clone(),
-                format!("user = {} AND host = {}", literal(&row[0]), literal(&row[1])),
-            )),
+            _ => (false, false),
+        };
+        if !has_password {
+            match set_password(console, session, name, account).await {
+                Err(error) if !error.is_temporary && !own.contains(name) => {
+                    console.warn(&format!("account {name} was not copied: {error}"));
+                    *followed = Followed::Copied { password, rights };
+                    continue;
+                }
+                other => other?,
+            }
         }
-        if !has_password && lock.is_empty() {
-            console.warn(&format!(
-                "account {account} has no {NATIVE} hash to copy; set its password with ALTER USER {account} IDENTIFIED BY '…'"
-            ));
-        }
+        granted.extend((!has_rights).then_some((name, account)));
+        count += usize::from(!has_password || !has_rights);
+        *followed = Followed::Copied { password, rights };
     }
     // All roles exist by now.
-    for (account, is_own_row) in &copied {
-        for line in source.rows(&format!("SHOW GRANTS FOR {account}")).await?.concat() {
-            grant(console, session, account, &line, source.is_mariadb).await;
-        }
-        if source.is_mariadb {
-            continue;
-        }
-        // MySQL 5.7 has no roles.
-        let query = format!(
-            "SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {is_own_row}"
-        );
-        let roles = match source.rows(&query).await {
-            Err(error) if error.number == NO_SUCH_TABLE => continue,
-            roles => roles?,
-        };
-        let roles: Vec<String> =
-            roles.iter().map(|role| format!("{}@{}", literal(&role[0]), literal(&role[1]))).collect();
-        if !roles.is_empty()
-            && let Err(error) =
-                session.execute(format!("SET DEFAULT ROLE {} TO {account}", roles.join(", "))).await
-        {
-            console.warn(&format!("account {account} did not get its default roles: {error}"));
+    for (name, account) in granted {
+        set_rights(console, session, name, account, source.is_mariadb).await?;
+    }
+    origin.accounts = Some(known);
+    store(origin).await.map(|()| count)
+}
+
+/// Creates the account if it is missing.
+async fn set_password(
+    console: &dyn Console,
+    session: &mut (dyn Session + 'static),
+    name: &str,
+    account: &Account,
+) -> Result<()> {
+    let password = match &account.hash {
+        Some(hash) => format!("PASSWORD {}", literal(hash)),
+        None => literal(&super::way_back::random_password()?),
+    };
+    for verb in ["CREATE USER IF NOT EXISTS", "ALTER USER"] {
+        session.execute(format!("{verb} {name} IDENTIFIED BY {password} {}", account.options)).await?;
+    }
+    if account.hash.is_none() && account.options.ends_with("UNLOCK") {
+        console.warn(&format!(
+            "account {name} has no {NATIVE} hash to copy; set its password with ALTER USER {name} IDENTIFIED BY '…'"
+        ));
+    }
+    Ok(())
+}
+
+async fn set_rights(
+    console: &dyn Console,
+    session: &mut (dyn Session + 'static),
+    name: &str,
+    account: &Account,
+    is_mariadb: bool,
+) -> Result<()> {
+    session.execute(format!("ALTER USER {name} {}", account.options)).await?;
+    session.execute(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {name}")).await?;
+    for line in session.rows(format!("SHOW GRANTS FOR {name}")).await?.concat() {
+        let roles = line
+            .strip_prefix("GRANT ")
+            .and_then(|rest| rest.split_once(" TO "))
+            .filter(|_| Grant::parse(&line).is_none());
+        if let Some((roles, _)) = roles {
+            session.execute(format!("REVOKE {roles} FROM {name}")).await?;
         }
     }
-    Ok(copied.len())
+    for line in &account.grants {
+        grant(console, session, name, line, is_mariadb).await;
+    }
+    let roles =
+        if account.default_roles.is_empty() { "NONE".into() } else { account.default_roles.join(", ") };
+    if let Err(error) = session.execute(format!("SET DEFAULT ROLE {roles} TO {name}")).await {
+        console.warn(&format!("account {name} did not get its default roles: {error}"));
+    }
+    Ok(())
 }
 
 async fn grant(

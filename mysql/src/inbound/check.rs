@@ -7,12 +7,12 @@ mod values;
 use twofold_binlog::object::Kind;
 use twofold_client::handle::Handle;
 use twofold_proto::sql_profile::SqlProfile;
-use twofold_sql::sql_mode::SqlMode;
 use twofold_stream::host;
 
 pub(super) use self::definitions::definers;
 use super::{
     Console, Scope, events,
+    globals::Changes,
     inventory::{self, SourceTable},
     link::State,
     objects::{self, Definition},
@@ -49,6 +49,7 @@ pub(super) struct Subject<'a> {
     pub scope: &'a Scope,
     pub databases: &'a [String],
     pub follows: bool,
+    pub keeps_globals: bool,
 }
 
 /// Runs all checks. This reads every row at the source.
@@ -57,16 +58,17 @@ pub async fn check(
     settings: &Settings,
     scope: &Scope,
     follows: bool,
+    keeps_globals: bool,
 ) -> Result<Findings> {
     let (handle, mut source) = (console.handle(), Source::open(settings).await?);
     let databases = inventory::databases(&mut source, scope).await?;
     let tables = inventory::tables(&mut source, &databases).await?;
     let definitions = objects::of_source(&mut source, &databases, |_| true).await?;
-    let subject = Subject { scope, databases: &databases, follows };
+    let subject = Subject { scope, databases: &databases, follows, keeps_globals };
     let mut findings = Findings::default();
     let tls = if source.has_tls { "with TLS" } else { "without TLS" };
     findings.add(Level::Note, format!("the source is version {}, connected {tls}", source.version));
-    self::settings(handle, &mut source, &subject, None, &mut findings).await?;
+    self::settings(console, &mut source, &subject, None, &mut findings).await?;
     let schemas = self::objects(handle, source.is_mariadb, &subject, &tables, &definitions, &mut findings);
     definers(console, &mut source, &definitions, false, &mut findings).await?;
 
@@ -96,7 +98,7 @@ pub async fn check(
 
 /// Checks the settings and privileges of both sides. `link` names a link whose unfinished copy is to be replaced.
 pub(super) async fn settings(
-    handle: &Handle,
+    console: &dyn Console,
     source: &mut Source,
     subject: &Subject<'_>,
     link: Option<&str>,
@@ -113,8 +115,8 @@ pub(super) async fn settings(
         findings.add(Level::Problem, "the source has no database on which the user has a privilege");
     }
     server::check(source, subject, findings).await?;
-    check_target(handle, subject, link, findings).await?;
-    compare_behavior(handle, source, findings).await?;
+    check_target(console.handle(), subject, link, findings).await?;
+    compare_behavior(console, source, subject, findings).await?;
     for name in events::hidden_in(source, subject.databases).await? {
         findings.add(
             Level::Warning,
@@ -188,35 +190,29 @@ async fn check_target(
 }
 
 /// Compares the defaults that an application's sessions get.
-async fn compare_behavior(handle: &Handle, source: &mut Source, findings: &mut Findings) -> Result<()> {
-    match handle.tables().newest().sql_settings().profile {
-        SqlProfile::Innodb => findings.add(Level::Note, "sql_profile is \"innodb\", which matches the source's isolation and locking"),
-        _ => findings.add(
-            Level::Warning,
-            "sql_profile is not \"innodb\", so isolation, lock timeouts and JSON text differ from the source's; run \
-             `twofold config set sql_profile innodb` before the import",
-        ),
-    }
-    let own_mode = SqlMode::default().to_string();
-    let mode = source.variable("sql_mode").await?;
-    if twofold_binlog::modes::bits(&mode) != twofold_binlog::modes::bits(&own_mode) {
-        let text = format!(
-            "sessions start with sql_mode '{mode}' at the source and '{own_mode}' here; set it in the application if it matters"
-        );
-        findings.add(Level::Warning, text);
-    }
-    let isolation =
-        source.variable(if source.is_mariadb { "tx_isolation" } else { "transaction_isolation" }).await?;
-    if !["REPEATABLE-READ", ""].contains(&&*isolation) {
+async fn compare_behavior(
+    console: &dyn Console,
+    source: &mut Source,
+    subject: &Subject<'_>,
+    findings: &mut Findings,
+) -> Result<()> {
+    if console.handle().tables().newest().sql_settings().profile != SqlProfile::Innodb {
         findings.add(
             Level::Warning,
-            format!("sessions start with {isolation} at the source; set that level in the application"),
+            "sql_profile is not \"innodb\", so locking and JSON text differ from the source's; run \
+             `twofold config set sql_profile innodb` before the import",
         );
     }
-    let offset =
-        source.value("SELECT TIMEDIFF(CONVERT_TZ(NOW(), '+00:00', @@GLOBAL.time_zone), NOW())").await?;
-    if !offset.starts_with("00:00:00") {
-        findings.add(Level::Warning, format!("sessions start {offset} from UTC at the source and in UTC here; set time_zone in the application"));
+    if subject.keeps_globals {
+        return Ok(());
+    }
+    match Changes::find(console, source, subject.databases).await {
+        Ok(Changes(changes)) if changes.is_empty() => {}
+        Ok(Changes(changes)) => {
+            findings.add(Level::Note, format!("the import runs SET GLOBAL {}", changes.join(", ")))
+        }
+        Err(error) if error.is_temporary => return Err(error),
+        Err(error) => findings.add(Level::Problem, error.text),
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -12,7 +12,7 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::{Mutex, mpsc};
 use twofold_binlog::table::Table;
 use twofold_proto::{ids::PartitionId, schema::Schema};
-use twofold_sql::{parse::text::quoted, types::SqlType};
+use twofold_sql::{bind::TableName, parse::text::quoted, types::SqlType};
 
 use super::{
     Console, Session,
@@ -36,7 +36,10 @@ const ALL: &str = " WHERE TRUE";
 
 /// A table, and the rows that have been read from it.
 struct Copied {
+    /// The table that takes the rows.
     table: Table,
+    /// The same under its name at the source.
+    original: Table,
     schema: Arc<Schema>,
     rows: Cell<u64>,
 }
@@ -49,22 +52,26 @@ struct Batch<'a> {
 
 /// Copies the tables from the readers' snapshots, and returns the number of rows once they are on disk.
 ///
-/// `fence` is a locking query that must find a row in each transaction, so that an applier that has been replaced writes nothing.
+/// `staged` has the names of the tables that take their rows here, where those differ. `fence` is a locking query that must find a row in each transaction, so that an applier that has been replaced writes nothing.
 pub(super) async fn copy(
     console: &dyn Console,
     mut readers: Vec<Source>,
     tables: &[SourceTable],
+    staged: &BTreeMap<TableName, TableName>,
     fence: Option<&str>,
 ) -> Result<u64> {
     let copied = |table: &SourceTable| {
-        let schema = console.handle().tables().newest().table(&table.name.catalog())?.clone();
-        Ok(Copied { table: Table::new(schema.def()), schema, rows: Cell::new(0) })
+        let name = staged.get(&table.name).unwrap_or(&table.name);
+        let schema = console.handle().tables().newest().table(&name.catalog())?.clone();
+        let mut original = Table::new(schema.def());
+        original.name = table.name.clone();
+        Ok(Copied { table: Table::new(schema.def()), original, schema, rows: Cell::new(0) })
     };
     let all = tables.iter().map(copied).collect::<Result<Vec<_>>>()?;
     let mut ranges = VecDeque::new();
     for (of, table) in all.iter().zip(tables) {
         ranges.extend(
-            conditions(&mut readers[0], &of.table, table.rows)
+            conditions(&mut readers[0], &of.original, table.rows)
                 .await?
                 .into_iter()
                 .map(|condition| (of, condition)),
@@ -124,10 +131,10 @@ async fn read<'a>(
     reader.execute("SET character_set_results = NULL").await?;
     let next_range = || ranges.borrow_mut().pop_front();
     while let Some((of, condition)) = next_range() {
-        let within = |error: Error| error.within(format_args!("cannot read table {}", of.table));
+        let within = |error: Error| error.within(format_args!("cannot read table {}", of.original));
         let failed = |error| within(Error::from(error));
         let columns: Vec<_> = of.table.writable().map(|(_, column)| column).collect();
-        let query = select(&of.table, columns.iter().copied(), reader.is_mariadb) + &condition;
+        let query = select(&of.original, columns.iter().copied(), reader.is_mariadb) + &condition;
         let (mut result, start) =
             (reader.connection.query_iter(query).await.map_err(failed)?, of.table.insertion(INSERT));
         let (mut batcher, mut text) = (Batcher::new(held_bytes), String::new());
@@ -187,7 +194,7 @@ async fn write(
             Err(error) if error.is_temporary && attempts < WRITE_ATTEMPTS => {
                 tokio::time::sleep(WRITE_PAUSE).await
             }
-            Err(error) => return Err(error.within(format_args!("cannot write table {}", batch.of.table))),
+            Err(error) => return Err(error.within(format_args!("cannot write table {}", batch.of.original))),
         }
         if batch.sql.starts_with(INSERT) {
             batch.sql.replace_range(..INSERT.len(), "REPLACE");

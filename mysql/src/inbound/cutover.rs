@@ -9,10 +9,10 @@ use twofold_binlog::table::qualified;
 use twofold_stream::{feed, replication::sources};
 
 use super::{
-    Console, Session,
+    Console, Session, accounts,
     channels::{Channel, WAY_BACK},
     events::Enabled,
-    inventory,
+    globals, inventory,
     link::{self, State},
     marks::Marks,
     source::{Settings, Source},
@@ -38,6 +38,8 @@ pub struct Cutover<'a> {
     pub stops_writes: bool,
     /// The host and the SQL port of an API node, from which the source is to replicate afterwards.
     pub way_back: Option<(String, u16)>,
+    /// Whether to leave the cluster's global variables as they are.
+    pub keeps_globals: bool,
     /// The longest wait for the link to catch up.
     pub timeout: Duration,
     /// The longest pause, after which the source becomes writable again.
@@ -84,6 +86,10 @@ impl Cutover<'_> {
         }
         self.catch_up(console, &mut source, &mut *session).await?;
         self.verify(console).await?;
+        if !self.keeps_globals {
+            let databases = self.databases(console).await?;
+            globals::Changes::find(console, &mut source, &databases).await?.apply(console).await?;
+        }
         let way_back = match &self.way_back {
             Some(address) => {
                 Some(WayBack::prepare(console, &mut source, &mut *session, address, &origin).await?)
@@ -139,6 +145,7 @@ impl Cutover<'_> {
                 });
             }
         };
+        let mut origin = State::read(handle, name).await?.origin;
         link::remove(handle, name).await?;
         *has_idle_channel = false;
         console.note(&format!(
@@ -146,6 +153,12 @@ impl Cutover<'_> {
             start.elapsed().as_secs_f64()
         ));
         sources::remove_unused(handle).await?;
+        // The log lacks changes that were made with `sql_log_bin = 0`, or directly in the source's tables.
+        if origin.accounts.is_some()
+            && let Err(error) = accounts::follow(console, &mut source, None, &mut origin).await
+        {
+            console.warn(&format!("cannot compare the accounts once more: {error}"));
+        }
         if let Some(way_back) = &way_back
             && let Err(error) = way_back.resend(console, &mut *session).await
         {
@@ -159,7 +172,12 @@ impl Cutover<'_> {
             console.warn("the source still runs its events; disable them there");
         }
 
-        if self.stops_writes {
+        if self.stops_writes
+            && !source.is_mariadb
+            && source.execute("SET PERSIST super_read_only = ON").await.is_ok()
+        {
+            console.note("the source is read-only, also after a restart");
+        } else if self.stops_writes {
             let exempt = if source.is_mariadb { ", except for administrators" } else { "" };
             console.note(&format!("the source is read-only until it restarts{exempt}; set {switch} in its option file to keep that"));
         }

@@ -10,7 +10,7 @@ use super::{
     Console, Scope, accounts,
     check::{self, Findings, Level, Subject},
     copy::copy,
-    inventory,
+    globals, inventory,
     link::{self, Origin, State},
     objects,
     snapshot::Snapshots,
@@ -31,6 +31,8 @@ pub struct Import<'a> {
     pub follow: Option<Vec<u8>>,
     /// Whether to copy accounts.
     pub has_accounts: bool,
+    /// Whether to leave the cluster's global variables as they are.
+    pub keeps_globals: bool,
     /// The number of connections on each side.
     pub jobs: usize,
 }
@@ -43,8 +45,9 @@ impl Import<'_> {
         let abandoned = self.abandoned_databases(console).await?;
         let (mut source, mut findings) = (Source::open(self.settings).await?, Findings::default());
         let databases = inventory::databases(&mut source, &self.scope).await?;
-        let subject = Subject { scope: &self.scope, databases: &databases, follows };
-        check::settings(handle, &mut source, &subject, Some(self.name), &mut findings).await?;
+        let subject =
+            Subject { scope: &self.scope, databases: &databases, follows, keeps_globals: self.keeps_globals };
+        check::settings(console, &mut source, &subject, Some(self.name), &mut findings).await?;
         report(console, std::mem::take(&mut findings))?;
 
         let Snapshots { readers, position, blocker: _blocker, blocks_schema_changes } =
@@ -70,7 +73,7 @@ impl Import<'_> {
         objects::create_all(console, &mut *session, &definitions).await?;
         // Its catalog is as new as the session's after this.
         twofold_stream::host::patch(handle, |_| Ok(())).await?;
-        let rows = copy(console, readers, &tables, None).await?;
+        let rows = copy(console, readers, &tables, &Default::default(), None).await?;
         let seconds = start.elapsed().as_secs_f64();
         console.note(&format!(
             "copied {rows} rows in {} tables of {} in {seconds:.1} s",
@@ -83,9 +86,11 @@ impl Import<'_> {
                 false => "the events are disabled; enable them with ALTER EVENT once the source no longer runs them",
             });
         }
+        if !self.keeps_globals {
+            globals::Changes::find(console, &mut source, &databases).await?.apply(console).await?;
+        }
         if self.has_accounts {
-            let count = accounts::copy(console, &mut source, &mut *writer(console).await?).await;
-            match count {
+            match accounts::follow(console, &mut source, Some(self.name), &mut origin).await {
                 Ok(count) => console.note(&format!("copied {count} accounts")),
                 Err(error) => console.warn(&format!("cannot copy the accounts: {error}")),
             }

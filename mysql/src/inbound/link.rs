@@ -1,7 +1,7 @@
 //! The state of a link from a MySQL server, beside its row among the cluster's replication links.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     mem::discriminant,
     time::{Duration, Instant},
 };
@@ -24,6 +24,7 @@ use twofold_stream::{
 
 use super::{
     Scope,
+    accounts::Followed,
     marks::{self, Mark, Marks},
     source::{Settings, Source},
 };
@@ -60,6 +61,9 @@ pub(super) struct Origin {
     /// up to there, so their tables are copied again.
     #[serde(default)]
     pub unblocked_until: Option<String>,
+    /// The source's accounts by their quoted names, if they are followed.
+    #[serde(default)]
+    pub accounts: Option<BTreeMap<String, Followed>>,
 }
 
 impl Origin {
@@ -71,6 +75,7 @@ impl Origin {
             server: String::new(),
             installation: None,
             unblocked_until: None,
+            accounts: None,
         }
     }
 
@@ -316,7 +321,7 @@ pub(super) async fn set_hold(handle: &Handle, name: &str, hold: &Hold, time: Dur
     update(handle, name, vec![(HOLD, position.into()), (HOLD_UNTIL, Value::UInt(until))]).await
 }
 
-/// Removes a link and its settings, and makes its databases writable. Returns the tables that it was copying again, which are incomplete.
+/// Removes a link and its settings, and makes its databases writable. Returns the tables that it was copying again, which are missing.
 pub async fn remove(handle: &Handle, name: &str) -> Result<Vec<String>> {
     if find(handle, name).await.is_ok() {
         admin::remove_link(handle, name).await?;

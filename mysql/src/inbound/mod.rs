@@ -10,6 +10,7 @@ mod copy;
 pub mod cutover;
 mod definition_line;
 mod events;
+mod globals;
 pub mod import;
 mod inventory;
 pub mod link;

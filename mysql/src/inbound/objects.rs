@@ -13,6 +13,7 @@ use twofold_binlog::{
 };
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 use twofold_sql::{
+    bind::TableName,
     information::{programs, views},
     parse::text::quoted,
     runner::Tables,
@@ -130,6 +131,15 @@ impl Definition {
             .filter(|_| !is_invoker && self.object.kind != Kind::Table)?;
         let host = words.get(at + 4).filter(|_| words[at + 3].is("@")).map_or("%", |host| &host.text);
         Some((words.get(at + 2)?.text.clone(), host.into()))
+    }
+
+    /// The definition of a table under another name.
+    pub fn renamed(&self, name: &TableName) -> Definition {
+        let mut statement = self.statement.clone();
+        if let (Ok(text), [_, _, old, ..]) = (&mut statement, &self.words(false)[..]) {
+            text.replace_range(old.range.clone(), &quoted(&name.table));
+        }
+        Definition { statement, ..self.clone() }
     }
 
     /// Creates it. The session keeps its settings.

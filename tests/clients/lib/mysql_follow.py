@@ -306,6 +306,102 @@ def test_table_locks_replace_the_global_read_lock():
             assert_equal(move)
 
 
+@contextmanager
+def with_globals(move, **values):
+    def assign(values):
+        move.source(*[f"SET GLOBAL {name} = {it if it.isdigit() else repr(it)}" for name, it in values.items()])
+
+    before = {name: move.source(f"SELECT @@global.{name}")[0][0] for name in values}
+    assign(values)
+    try:
+        yield
+    finally:
+        assign(before)
+
+
+def assert_new_sessions_agree(move, isolation):
+    query = "SELECT FROM_UNIXTIME(1704067200), FROM_UNIXTIME(1719792000), 'a' || 'b', 1 / 3, @@wait_timeout, @@"
+    with Session(move.server.port) as source, Session(SQL_PORT) as here:
+        assert here(query + "transaction_isolation") == source(query + isolation)
+
+
+def test_a_move_carries_the_global_variables():
+    for kind, isolation in zip(BOTH, ["transaction_isolation", "tx_isolation"], strict=True):
+        with Move(kind, *TABLE, keeps_globals=False) as move:
+            assert_new_sessions_agree(move.start(), isolation)
+            changed = {"time_zone": "+09:00", "sql_mode": "PIPES_AS_CONCAT", "div_precision_increment": "6"}
+            with with_globals(move, wait_timeout="900", **changed, **{isolation: "READ-COMMITTED"}):
+                move.cut_over()
+                assert_new_sessions_agree(move, isolation)
+            if kind == "mysql":
+                persisted = (DIRECTORY / kind / "mysqld-auto.cnf").read_text()
+                assert '"super_read_only":{"Value":"ON"' in persisted.replace(" ", ""), persisted
+
+
+def test_global_variables_that_cannot_be_carried_stop_a_move():
+    with Move("mysql", *TABLE, keeps_globals=False) as move, Session(SQL_PORT) as here:
+        for name, value in ("sql_mode", "PAD_CHAR_TO_FULL_LENGTH"), ("init_connect", "SET time_zone = DEFAULT"):
+            with with_globals(move, **{name: value}):
+                assert f"the source has {name}" in refusal(lambda: command("import", *move.scope()))
+        move.start()
+        here("CREATE DATABASE other", "CREATE TABLE other.t (at TIMESTAMP)")
+        zone = here("SELECT @@global.time_zone")
+        with with_globals(move, time_zone="+09:00"):
+            assert "SET GLOBAL time_zone = '+09:00'" in refusal(move.cut_over)
+            assert move.source("SELECT @@read_only") == [("0",)]
+            move.cut_over("--keep-globals")
+        assert here("SELECT @@global.time_zone") == zone
+
+
+def can_read(user, password):
+    try:
+        with pymysql.connect(host="127.0.0.1", port=SQL_PORT, user=user, password=password) as connection:
+            return bool(connection.cursor().execute("SELECT * FROM shop.t"))
+    except pymysql.OperationalError:
+        return False
+
+
+def test_the_link_follows_the_accounts_that_it_has_copied():
+    users = "dropped", "revoked", "locked", "changed", "unlogged", "kept", "own"
+    for kind in BOTH:
+        identified = "IDENTIFIED" + " WITH mysql_native_password" * (kind == "mysql")
+        grants = [f"{verb} {user}" for user in users for verb in ("CREATE USER", "GRANT SELECT ON shop.* TO")]
+        passwords = [f"ALTER USER {user} {identified} BY 'old'" for user in users]
+        drop = f"DROP USER IF EXISTS {', '.join(users)}, added"
+        with Move(kind, *TABLE, *grants, *passwords) as move, Session(SQL_PORT) as here:
+            here("CREATE USER own IDENTIFIED BY 'old'", "GRANT SELECT ON shop.* TO own")
+            move.start("--accounts")
+            assert all(can_read(user, "old") for user in users)
+            here("ALTER USER kept IDENTIFIED BY 'local'")
+            changes = ["DROP USER dropped, own", "REVOKE SELECT ON shop.* FROM revoked", "ALTER USER locked ACCOUNT LOCK"]
+            changes += [f"{verb} {identified} BY 'new'" for verb in ("ALTER USER changed", "CREATE USER added")]
+            move.follow([*changes, "GRANT SELECT ON shop.t TO added, kept"])
+            assert [user for user in users if can_read(user, "old")] == ["unlogged", "own"]
+            assert can_read("changed", "new") and can_read("added", "new") and can_read("kept", "local")
+            move.source("SET sql_log_bin = 0", "DROP USER unlogged")
+            command("cutover", "--from", move.server.url(), "--keep-globals")
+            assert not can_read("unlogged", "old")
+            move.source("SET GLOBAL read_only = OFF", drop)
+            here(f"{drop}, mover@'127.0.0.1'")
+
+
+def test_a_table_that_is_copied_again_is_missing_until_it_is_complete():
+    rows = 30_000
+    numbers = ", ".join(f"({number})" for number in range(rows))
+    with Move("mysql", "CREATE TABLE t (id INT PRIMARY KEY)", f"INSERT INTO t VALUES {numbers}") as move:
+        move.start()
+        seen = set()
+        with ThreadPoolExecutor(1) as pool:
+            copied = pool.submit(command, "recopy", "shop.t")
+            while not copied.done():
+                try:
+                    seen.add(int(move.here("SELECT COUNT(*) FROM t")[0][0]))
+                except pymysql.MySQLError:
+                    seen.add(None)
+            copied.result()
+        assert seen - {rows} == {None} and move.here("SHOW TABLES") == [("t",)], seen
+
+
 def test_events_are_disabled_until_the_cutover():
     event = "CREATE EVENT {} ON SCHEDULE EVERY 1 SECOND {} DO UPDATE t SET v = v + 1 WHERE id = 1"
     states = "SELECT EVENT_NAME, STATUS FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'shop' ORDER BY 1"

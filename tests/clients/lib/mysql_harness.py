@@ -117,8 +117,9 @@ class Move:
     `source` and `here` are sessions in that database. The database `other` is free for objects that do not move.
     """
 
-    def __init__(self, name: str, *setup: str, databases=("shop",)):
+    def __init__(self, name: str, *setup: str, databases=("shop",), keeps_globals=True):
         self.server, self.setup, self.databases = server(name), setup, list(databases)
+        self.options = ["--keep-globals"] * keeps_globals
         self.source = self.here = None
 
     def __enter__(self):
@@ -133,11 +134,11 @@ class Move:
 
     def scope(self) -> list[str]:
         """The arguments of `check` and `import`."""
-        return ["--from", self.server.url(MOVER), *[f"--database={name}" for name in self.databases]]
+        return ["--from", self.server.url(MOVER), *[f"--database={name}" for name in self.databases], *self.options]
 
-    def start(self):
+    def start(self, *options: str):
         command("check", *self.scope())
-        command("import", "--follow", *self.scope())
+        command("import", "--follow", *self.scope(), *options)
         self.here = Session(SQL_PORT, self.databases[0])
         self.settle()
         return self
@@ -175,7 +176,7 @@ class Move:
 
     def cut_over(self, *options: str) -> str:
         way_back = ["--way-back", f"127.0.0.1:{SQL_PORT}"]
-        return command("cutover", "--from", self.server.url(), *way_back, "--max-pause", "60", *options)
+        return command("cutover", "--from", self.server.url(), *way_back, "--max-pause", "60", *self.options, *options)
 
     def settle_back(self) -> None:
         """Waits until the old server has applied what the cluster has now."""
@@ -213,5 +214,6 @@ class Move:
                 source(f"STOP REPLICA{channel}", f"RESET REPLICA{channel} ALL")
             attempt("mysql", "binlog", "disable")
             source("SET GLOBAL read_only = OFF")
+            here("RESET PERSIST")
             for sql in source, here:
                 sql(*self.drops(), "DROP DATABASE IF EXISTS other")

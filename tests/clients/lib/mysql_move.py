@@ -104,6 +104,7 @@ def reset(server, database):
     for statement in [*statements, f"DROP DATABASE IF EXISTS {database}"]:
         server.sql(statement)
     session(SQL[0])(f"DROP DATABASE IF EXISTS {database}")
+    session(SQL[0])("RESET PERSIST")
 
 
 @contextmanager

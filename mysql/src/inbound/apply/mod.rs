@@ -34,7 +34,7 @@ use twofold_stream::{
 
 use self::{checks::Checks, stale::Recopy};
 use super::{
-    Console, Session, WRITER_SETTINGS, inventory,
+    Console, Session, WRITER_SETTINGS, accounts, inventory,
     link::{Hold, State, TABLE, superseded},
     marks::{self, Mark, Marks},
     source::{HEARTBEAT, Settings, Source},
@@ -89,6 +89,8 @@ struct Applier<'a> {
     marks: Marks,
     session: Box<dyn Session>,
     checks_foreign_keys: bool,
+    /// Whether the batch has a statement about accounts.
+    changes_accounts: bool,
     events: BinlogStream,
     follower: Follower,
     checks: Checks,
@@ -142,6 +144,7 @@ impl<'a> Applier<'a> {
             checks: Checks::default(),
             recopy: Recopy::After(backlog.clone()),
             checks_foreign_keys: false,
+            changes_accounts: false,
             console,
             handle,
             settings,
@@ -212,6 +215,7 @@ impl<'a> Applier<'a> {
             step => step,
         };
         match &step {
+            Step::Account if self.state.origin.accounts.is_some() => self.changes_accounts = true,
             Step::Account => {
                 self.console.warn(&format!(
                     "the change of an account at {} is not applied",
@@ -325,6 +329,15 @@ impl<'a> Applier<'a> {
     /// Commits the changes with their position. `time` is that of the source's state, if the link has made progress.
     async fn commit(&mut self, time: Option<u64>) -> Result<()> {
         self.write().await?;
+        if std::mem::take(&mut self.changes_accounts) {
+            let followed = accounts::follow(
+                self.console,
+                &mut self.source,
+                Some(&self.link.name),
+                &mut self.state.origin,
+            );
+            followed.await.map_err(|error| error.within("cannot follow the source's accounts"))?;
+        }
         let (name, position) = (literal(&self.link.name), self.follower.position().clone());
         let progress = match time {
             Some(time) => format!(", error = '', source_time_ms = GREATEST(source_time_ms, {time})"),

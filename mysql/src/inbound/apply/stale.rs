@@ -2,14 +2,18 @@
 //!
 //! A *stale* table is dropped, and the link skips everything that concerns its name. Once the link has caught up, it opens snapshots
 //! at the source, advances to exactly their position, and copies whatever has that name there. A name can therefore be marked at any
-//! position before the change that requires it.
+//! position before the change that requires it. The copies get their names once all are complete, so that nobody reads a part of one.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use twofold_binlog::{
     object::{Kind, Object},
     position::Position,
+    table::qualified,
 };
 use twofold_sql::bind::TableName;
 use twofold_stream::{host, replication::link::LINKS_TABLE};
@@ -29,6 +33,8 @@ use crate::{
 };
 
 const READERS: usize = 2;
+/// Begins the name of a table while it is being filled.
+const STAGING_PREFIX: &str = "#twofold-copy-";
 /// The errors for a table that has been changed or dropped after the snapshot.
 const TABLE_CHANGED: [u16; 3] = [1054, 1146, 1412];
 /// After a failed copy, the link waits three times as long as that took, within these bounds.
@@ -79,7 +85,11 @@ impl Applier<'_> {
 
     pub(super) async fn drop_stale(&mut self) -> Result<()> {
         let tables = self.handle.tables().newest();
-        for name in &self.marks.stale {
+        let is_staged = |name: &TableName| {
+            name.table.starts_with(STAGING_PREFIX) && self.state.origin.databases.contains(&name.database)
+        };
+        let staged: Vec<_> = tables.names().map(TableName::from_catalog).filter(is_staged).collect();
+        for name in self.marks.stale.iter().chain(&staged) {
             let kind = match () {
                 () if tables.table(&name.catalog()).is_ok() => Kind::Table,
                 () if tables.view(&name.catalog()).is_some() => Kind::View,
@@ -193,11 +203,29 @@ impl Applier<'_> {
         tables.retain(|table| names.contains(&table.name));
         self.fence("").await?;
         self.session.execute("COMMIT").await?;
-        objects::create_all(self.console, &mut *self.session, &definitions).await?;
+        let staging = |(name, at): (&TableName, usize)| {
+            (
+                name.clone(),
+                TableName { table: format!("{STAGING_PREFIX}{}-{at}", self.link.generation), ..name.clone() },
+            )
+        };
+        let staged: BTreeMap<_, _> = tables.iter().map(|table| &table.name).zip(0..).map(staging).collect();
+        let (of_tables, others): (Vec<_>, Vec<_>) =
+            definitions.into_iter().partition(|it| it.object.kind == Kind::Table);
+        let of_tables: Vec<_> =
+            of_tables.iter().filter_map(|it| Some(it.renamed(staged.get(&it.object.name)?))).collect();
+        objects::create_all(self.console, &mut *self.session, &of_tables).await?;
         self.reset_session().await?;
         host::patch(self.handle, |_| Ok(())).await?;
         let fence = format!("SELECT 1 FROM {LINKS_TABLE} WHERE {} FOR SHARE", self.own_row());
-        let rows = copy(self.console, readers, &tables, Some(&fence)).await?;
+        let rows = copy(self.console, readers, &tables, &staged, Some(&fence)).await?;
+        if !staged.is_empty() {
+            let renames =
+                staged.iter().map(|(name, staged)| format!("{} TO {}", qualified(staged), qualified(name)));
+            self.session.execute(format!("RENAME TABLE {}", renames.collect::<Vec<_>>().join(", "))).await?;
+        }
+        objects::create_all(self.console, &mut *self.session, &others).await?;
+        self.reset_session().await?;
         if !blocks_schema_changes {
             self.state.origin.unblocked_until = Some(self.source.position().await?.encode());
             link::set_origin(self.handle, &self.link.name, &self.state.origin).await?;
