@@ -1,5 +1,7 @@
 //! memcached's protocol over sockets.
 
+mod flush;
+
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -8,7 +10,7 @@ use std::{
     pin::{Pin, pin},
     rc::Rc,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     task::Poll,
@@ -18,7 +20,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     net::{TcpListener, TcpStream},
-    task::{AbortHandle, JoinSet, spawn_local, yield_now},
+    task::{spawn_local, yield_now},
     time::{self, Duration},
 };
 use twofold_apinode::{
@@ -28,18 +30,13 @@ use twofold_apinode::{
         item::{self, Keyspace},
         login::{Said, login},
     },
-    request::{Answer, Dependency, Operations, Options, Request, Results},
+    request::{Dependency, Options, Results},
     sql::{account::Grants, privilege::Privilege, session::Identity},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
-    ids::PartitionId,
-    operation::{BodyRef, Operation, OperationKind, Projection, ResultRef},
-    schema::Schema,
     time::ClusterTime,
-    value::ValueRef,
-    wire::Reader,
 };
 
 use twofold_apinode::sql::runner::{NewRows, RowSession};
@@ -52,7 +49,6 @@ use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};
 
 use crate::{
     access::{Access, Permitted, Principal, Way, held, permit, require},
-    auth::logins::AccountWatch,
     durations::{self, Slow},
     evictions,
     limits::Seat,
@@ -73,10 +69,6 @@ const DEFERRED_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// Connections at rest whose memory a thread keeps for others.
 const SPARE_CONNECTIONS: usize = 64;
-/// Partitions that a flush_all works on at a time.
-const FLUSH_PARTITIONS: usize = 16;
-/// Items that it deletes at a time.
-const FLUSH_ROWS: u32 = 512;
 
 /// What all threads' connections share.
 #[derive(Debug)]
@@ -88,27 +80,6 @@ pub struct Server {
     bytes_written: AtomicU64,
     counters: [AtomicU64; Counters::COUNT],
     started: Instant,
-    flushes: Mutex<Flushes>,
-}
-
-/// The flush_all that was said last: one that waits for its time gives way to the next.
-#[derive(Debug, Default)]
-struct Flushes {
-    /// How often it was said.
-    said: u64,
-    /// Waits for its time.
-    waiting: Option<AbortHandle>,
-}
-
-impl Flushes {
-    /// Another one is said, so the one before waits no longer. Returns its number.
-    fn say(&mut self) -> u64 {
-        if let Some(task) = self.waiting.take() {
-            task.abort();
-        }
-        self.said += 1;
-        self.said
-    }
 }
 
 impl Server {
@@ -122,7 +93,6 @@ impl Server {
             bytes_written: AtomicU64::new(0),
             counters: std::array::from_fn(|_| AtomicU64::new(0)),
             started: Instant::now(),
-            flushes: Mutex::default(),
         })
     }
 
@@ -136,6 +106,9 @@ impl Server {
         triggers: Triggers,
     ) {
         let seats = self.seats.clone();
+        if place == 0 {
+            spawn_local(flush::run_when_due(handle.clone()));
+        }
         let thread = Rc::new(Thread {
             server: self,
             handle,
@@ -210,10 +183,6 @@ impl Server {
             ("item_size_max", twofold_apinode::memcached::command::VALUE_MAX.to_string()),
             ("flush_enabled", "yes".into()),
         ]
-    }
-
-    fn flushes(&self) -> MutexGuard<'_, Flushes> {
-        self.flushes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn reset(&self) {
@@ -405,7 +374,7 @@ impl Thread {
                     drop(held);
                     ran = true;
                 }
-                Step::FlushAll { at } => match self.flush_all(&identity, &watch, at).await {
+                Step::FlushAll { at } => match self.flush_all(&identity, at).await {
                     Ok(()) => connection.said(Ok("OK")),
                     Err(error) => connection.said(Err(&error)),
                 },
@@ -624,47 +593,10 @@ impl Thread {
         }
     }
 
-    async fn flush_all(
-        self: &Rc<Thread>,
-        identity: &Identity,
-        watch: &AccountWatch,
-        at: ClusterTime,
-    ) -> Result<(), Error> {
+    async fn flush_all(&self, identity: &Identity, at: ClusterTime) -> Result<(), Error> {
         let schema = self.items(identity)?.own().schema().clone();
         require(identity, &schema.name, Privilege::Delete)?;
-        let flush = self.server.flushes().say();
-        let wait = at.0.saturating_sub(self.handle.cluster_time().0);
-        if wait == 0 {
-            return delete_all(&self.handle, schema).await;
-        }
-        let (this, mut identity, mut watch) = (self.clone(), identity.clone(), watch.clone());
-        let task = spawn_local(async move {
-            time::sleep(Duration::from_millis(wait)).await;
-            {
-                let mut flushes = this.server.flushes();
-                if flushes.said != flush {
-                    return;
-                }
-                // It has begun: the next one lets it be.
-                flushes.waiting = None;
-            }
-            let flushed = async {
-                watch.update(&mut identity)?;
-                require(&identity, &schema.name, Privilege::Delete)?;
-                delete_all(&this.handle, schema).await
-            };
-            if let Err(error) = flushed.await {
-                tracing::warn!("memcached: flush_all delayed by {wait} ms failed: {error}");
-            }
-        });
-        let mut flushes = self.server.flushes();
-        if flushes.said == flush {
-            flushes.waiting = Some(task.abort_handle());
-        } else {
-            // Another thread was faster.
-            task.abort();
-        }
-        Ok(())
+        flush::at(&self.handle, schema, at).await
     }
 }
 
@@ -719,78 +651,4 @@ fn slow(connection: &Connection, stream: &Stream, results: &Results) -> Slow {
         error: results.iter().find_map(Result::err).map(|failure| failure.error.code.to_string()),
         ..Slow::default()
     }
-}
-
-/// Deletes the rows that are there now.
-async fn delete_all(handle: &Handle, schema: Arc<Schema>) -> Result<(), Error> {
-    let partitions = handle.tables().newest().partitions;
-    let mut under_way = JoinSet::new();
-    for partition in 0..partitions {
-        if under_way.len() == FLUSH_PARTITIONS {
-            joined(under_way.join_next().await)?;
-        }
-        under_way.spawn(delete_partition(handle.clone(), schema.clone(), PartitionId(partition)));
-    }
-    while let Some(result) = under_way.join_next().await {
-        joined(Some(result))?;
-    }
-    Ok(())
-}
-
-fn joined(result: Option<Result<Result<(), Error>, tokio::task::JoinError>>) -> Result<(), Error> {
-    match result {
-        Some(Ok(result)) => result,
-        Some(Err(error)) => Err(Error::new(ErrorCode::Internal, format!("flush_all: {error}"))),
-        None => Ok(()),
-    }
-}
-
-async fn delete_partition(handle: Handle, schema: Arc<Schema>, partition: PartitionId) -> Result<(), Error> {
-    let key = schema.primary_key[0].to_le_bytes();
-    let mut program = Vec::new();
-    BodyRef { before: Projection::Columns(&key), ..BodyRef::default() }.encode(&mut program);
-    let mut cursor = Some(0);
-    while let Some(from) = cursor {
-        let step = Request::ScanStep {
-            table: schema.id,
-            schema_version: schema.version,
-            partition,
-            cursor: from,
-            rows: FLUSH_ROWS,
-            program: program.clone(),
-            deadline: None,
-        };
-        let rows = match handle.submit(step).await {
-            Answer::Scan { cursor: next, rows } => {
-                cursor = next;
-                rows
-            }
-            Answer::Failed(failure) => return Err(failure.error),
-            other => panic!("unexpected response to a scan step: {other:?}"),
-        };
-        if rows.is_empty() {
-            continue;
-        }
-        let (results, _) = handle.execute(deletions(&schema, &rows)?, Options::default()).await;
-        // That someone else has deleted one meanwhile is a result, not a failure.
-        if let Some(failure) = results.iter().find_map(Result::err) {
-            return Err(failure.error.clone());
-        }
-    }
-    Ok(())
-}
-
-fn deletions(schema: &Schema, rows: &Results) -> Result<Operations, Error> {
-    let mut operations = Operations::default();
-    for row in rows.iter() {
-        let row = row.map_err(|failure| failure.error.clone())?;
-        let result = ResultRef::parse(&mut Reader::new(row, "scanned row"))?;
-        let values = result.before.map(|row| row.values()).into_iter().flatten().next();
-        let Some(Ok(ValueRef::Binary(key))) = values else {
-            return Err(Error::new(ErrorCode::Internal, "a scanned item has no key"));
-        };
-        Operation::new(OperationKind::Delete, schema, key.into_owned())?.encode(&mut operations.bytes);
-        operations.count += 1;
-    }
-    Ok(operations)
 }
