@@ -4,7 +4,9 @@
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Format {
+    /// Like `Redis7`, but it crashes no server: the others refuse a payload with a [`Difference::Trailer`], and no file has one.
     #[default]
+    Auto,
     Redis7,
     Redis8_8,
     Valkey9_0,
@@ -21,11 +23,13 @@ pub enum Difference {
 
 impl Format {
     /// In the order of the variants.
-    pub const ALL: [Format; 4] = [Format::Redis7, Format::Redis8_8, Format::Valkey9_0, Format::Valkey9_1];
+    pub const ALL: [Format; 5] =
+        [Format::Auto, Format::Redis7, Format::Redis8_8, Format::Valkey9_0, Format::Valkey9_1];
 
     /// Its name in the setting `rdb-format`.
     pub fn name(self) -> &'static str {
         match self {
+            Format::Auto => "auto",
             Format::Redis7 => "redis-7",
             Format::Redis8_8 => "redis-8.8",
             Format::Valkey9_0 => "valkey-9.0",
@@ -37,13 +41,16 @@ impl Format {
     pub fn parse(name: &[u8]) -> Result<Format, &'static str> {
         let found =
             Format::ALL.into_iter().find(|format| name.eq_ignore_ascii_case(format.name().as_bytes()));
-        found.ok_or("argument(s) must be one of the following: redis-7, redis-8.8, valkey-9.0, valkey-9.1")
+        found.ok_or(
+            "argument(s) must be one of the following: auto, redis-7, redis-8.8, valkey-9.0, valkey-9.1",
+        )
     }
 
-    /// The command that serializes a key in this format. All but the default's require cluster version 24.
+    /// The command that serializes a key in this format. All but the default's require cluster version 24, and `Redis7`'s 25.
     pub fn dump_command(self) -> &'static str {
         match self {
-            Format::Redis7 => "dump",
+            Format::Auto => "dump",
+            Format::Redis7 => "_dump_redis_7",
             Format::Redis8_8 => "_dump_redis_8_8",
             Format::Valkey9_0 => "_dump_valkey_9_0",
             Format::Valkey9_1 => "_dump_valkey_9_1",
@@ -62,12 +69,17 @@ impl Format {
         matches!(self, Format::Redis7 | Format::Valkey9_0)
     }
 
-    /// The version of a file, and of a payload with a [`Difference::Trailer`]. As many as possible of the servers that would crash
+    /// The version of a file.
+    pub(super) fn file_version(self) -> u16 {
+        if self == Format::Auto { Format::Redis7.version() } else { self.version() }
+    }
+
+    /// The version of a payload with a [`Difference::Trailer`]. As many as possible of the servers that would crash
     /// on such a value refuse this version.
     pub(super) fn version(self) -> u16 {
         match self {
             Format::Redis7 => 10,
-            Format::Redis8_8 => 14,
+            Format::Auto | Format::Redis8_8 => 14,
             Format::Valkey9_0 | Format::Valkey9_1 => super::input::VALKEY_VERSION_MIN,
         }
     }

@@ -143,7 +143,7 @@ impl SnapshotWriter {
     /// Appends the header.
     pub fn new(format: Format, out: &mut Vec<u8>) -> SnapshotWriter {
         let (mut writer, version) =
-            (SnapshotWriter { format, ..SnapshotWriter::default() }, format.version());
+            (SnapshotWriter { format, ..SnapshotWriter::default() }, format.file_version());
         let header =
             if format.is_valkey() { format!("VALKEY{version:03}") } else { format!("REDIS{version:04}") };
         writer.put(header.as_bytes(), out);
@@ -158,6 +158,11 @@ impl SnapshotWriter {
     fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.crc = crc64(self.crc, bytes);
         out.extend_from_slice(bytes);
+    }
+
+    /// Whether the file must not have this value, because the server that will load it is unknown.
+    pub fn refuses(&self, value: &PayloadWriter) -> bool {
+        self.format == Format::Auto && value.difference() == Some(Difference::Trailer)
     }
 
     /// Appends a key. If it is the first of its kind that some servers cannot load, a warning precedes it, and is returned.

@@ -106,6 +106,7 @@ fn written(format: Format, pieces: &[Piece<'_>]) -> PayloadWriter {
 fn each_format_has_the_trailer_of_its_servers() {
     let (short, padded) = (&b"x\x7F\xFF\x06\x01\xFF"[..], &b"x\0\xFF\xFF\x06\x01\xFF"[..]);
     for (format, trailer, version) in [
+        (Format::Auto, short, 14),
         (Format::Redis7, padded, 10),
         (Format::Redis8_8, short, 14),
         (Format::Valkey9_0, padded, 80),
@@ -130,7 +131,7 @@ fn expiring_fields_have_the_encoding_of_their_format() {
     let valkey =
         sealed(b"\x16\x02\x01f\x01v\x07\0\0\0\0\0\0\0\x01n\x01w\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x50\0");
     let payloads = Format::ALL.map(|format| written(format, &pieces).finish());
-    assert_eq!(payloads, [&redis[..], &redis, &valkey, &valkey]);
+    assert_eq!(payloads, [&redis[..], &redis, &redis, &valkey, &valkey]);
 }
 
 #[test]
@@ -141,7 +142,8 @@ fn a_file_warns_of_the_first_key_of_each_kind_that_some_servers_cannot_load() {
         Piece::ExpiringField(b"f", b"v", 7),
         Piece::Entry(Id::new(1, 1), &[&long, b"v"]),
     );
-    for (format, header) in Format::ALL.into_iter().zip(["REDIS0010", "REDIS0014", "VALKEY080", "VALKEY080"])
+    for (format, header) in
+        Format::ALL.into_iter().skip(1).zip(["REDIS0010", "REDIS0014", "VALKEY080", "VALKEY080"])
     {
         let mut file = Vec::new();
         let mut writer = SnapshotWriter::new(format, &mut file);

@@ -289,6 +289,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 
 /// The single-key forms of commands whose key is not their first argument, or that have several keys. Clients cannot call these.
 pub(super) static INTERNAL_COMMANDS: &[Spec] = &[
+    single("_dump_redis_7", 2, READONLY, |value, _, out| rdb::dump_as(rdb::Format::Redis7, value, out)),
     single("_dump_redis_8_8", 2, READONLY, |value, _, out| rdb::dump_as(rdb::Format::Redis8_8, value, out)),
     single("_dump_valkey_9_0", 2, READONLY, |value, _, out| rdb::dump_as(rdb::Format::Valkey9_0, value, out)),
     single("_dump_valkey_9_1", 2, READONLY, |value, _, out| rdb::dump_as(rdb::Format::Valkey9_1, value, out)),

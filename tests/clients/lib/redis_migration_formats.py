@@ -148,7 +148,7 @@ def rdb_format(name):
     try:
         yield
     finally:
-        Client(PORT)("CONFIG", "SET", "rdb-format", "redis-7")
+        Client(PORT)("CONFIG", "SET", "rdb-format", "auto")
 
 
 @contextlib.contextmanager
@@ -203,10 +203,23 @@ def test_every_dump_has_the_chosen_format():
             payloads += cluster.pipeline([("DUMP", "absent"), ("DUMP", "small")])[1:]
         return [payload[-10] for payload in payloads]
 
-    assert cluster("CONFIG", "GET", "rdb-format")[1] == b"redis-7" and versions() == [12] * 6
+    assert cluster("CONFIG", "GET", "rdb-format")[1] == b"auto" and versions() == [12] * 6
     with rdb_format("Valkey-9.1"):
         assert "redis-8.8, valkey-9.0" in cluster.pipeline([("CONFIG", "SET", "rdb-format", "valkey")])[0]
         assert cluster("CONFIG", "GET", "rdb-format")[1] == b"valkey-9.1" and versions() == [80] * 6
+
+
+def test_the_default_format_crashes_no_server():
+    cluster, entry = empty_cluster(), [b"1-1", [b"f", b"x" * 16378]]
+    cluster("XADD", "stream", entry[0], *entry[1])
+    for name, program in SERVERS.items():
+        with redis_server(program=program) as server:
+            [reply] = server.pipeline([("RESTORE", "stream", 0, cluster("DUMP", "stream"))])
+            assert ("payload version" not in str(reply)) == (name == "redis-8.8"), (name, reply)
+            assert server("XREVRANGE", "stream", "+", "-") == [entry] * (name == "redis-8.8")
+    with tempfile.TemporaryDirectory() as directory:
+        Process("redis-cli", "-p", PORT, "--rdb", Path(directory, "dump.rdb")).run(1)
+    assert "set rdb-format" in "".join(log.read_text() for log in Path(os.environ["CLUSTER_DIR"]).glob("api*.log"))
 
 
 def test_a_server_that_refuses_a_file_logs_the_remedy():

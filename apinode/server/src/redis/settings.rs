@@ -37,6 +37,14 @@ const ALL_CLASSES: u32 = (1 << 10) - 1;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Notifications(u32);
 
+fn needed_version(name: &str, value: &[u8]) -> ClusterVersion {
+    match name {
+        RDB_FORMAT if Format::parse(value) == Ok(Format::Redis7) => ClusterVersion::V25,
+        RDB_FORMAT => ClusterVersion::V24,
+        _ => ClusterVersion::V19,
+    }
+}
+
 impl Notifications {
     pub fn parse(text: &[u8]) -> Result<Notifications, &'static str> {
         let bits = |letter: &u8| match letter {
@@ -154,7 +162,8 @@ impl Settings {
             fields.chunks(2).find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?.get(1)?.as_bytes()
         };
         // A restored backup can bring this setting to a cluster whose data nodes lack the formats.
-        let format = value(RDB_FORMAT).filter(|_| thread.handle.cluster_version() >= ClusterVersion::V24);
+        let format = value(RDB_FORMAT)
+            .filter(|name| thread.handle.cluster_version() >= needed_version(RDB_FORMAT, name));
         let format = format.and_then(|name| Format::parse(name).ok()).unwrap_or_default();
         self.entry.send_modify(|entry| {
             // Another reading may have overtaken this one.
@@ -174,8 +183,8 @@ impl Settings {
     /// Stores valid values for some settings.
     pub async fn change(&self, thread: &Thread, changes: &[(&str, &[u8])]) -> Result<(), Stop> {
         let version = thread.handle.cluster_version();
-        for &(name, _) in changes {
-            let needed = if name == RDB_FORMAT { ClusterVersion::V24 } else { ClusterVersion::V19 };
+        for &(name, value) in changes {
+            let needed = needed_version(name, value);
             if version < needed {
                 return Err(version.unsupported(name, needed).into());
             }

@@ -10,6 +10,7 @@ use twofold_proto::{
     time::ClusterTime,
 };
 use twofold_redis::{
+    fault::Fault,
     rdb::{SnapshotWriter, serialize},
     value::{Value, head::KeyHead},
 };
@@ -136,6 +137,12 @@ impl<'e> Dump<'e> {
                 pages.receive(found, |number, data| value.add_page(number, data.to_vec()))?;
             }
             if let Some(payload) = serialize(&mut value, self.writer.format())? {
+                if self.writer.refuses(&payload) {
+                    return Err(Fault::reply(
+                        "ERR a stream has a field or value of 16378 bytes, which crashes a server of another format; set rdb-format",
+                    )
+                    .into());
+                }
                 self.warnings.extend(self.writer.key((db, &key), value.expiry(), payload, out));
             }
         }
