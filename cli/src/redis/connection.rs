@@ -43,6 +43,11 @@ pub struct Connection {
     unread: usize,
 }
 
+/// A value in the reply to INFO.
+pub fn info_field<'t>(text: &'t str, field: &str) -> Option<&'t str> {
+    text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))
+}
+
 impl Connection {
     /// Logs in at the first address that responds.
     pub fn open(endpoint: &Endpoint) -> Result<Connection> {
@@ -168,7 +173,7 @@ impl Connection {
     /// A field of an INFO section.
     pub fn info(&mut self, section: &str, field: &str) -> Result<Option<String>> {
         let text = self.text(&["INFO", section])?.unwrap_or_default();
-        Ok(text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).map(String::from))
+        Ok(info_field(&text, field).map(String::from))
     }
 
     pub fn is_twofold(&mut self) -> Result<bool> {

@@ -31,6 +31,19 @@ from redis_migration_support import (
 )
 
 
+def test_a_cutover_tells_deletions_from_expiry():
+    empty_cluster()
+    with redis_server() as redis:
+        redis("EVAL", "for n = 1, 6000 do redis.call('SET', n, 1) redis.call('SET', -n, 1, 'PX', 10 * n) end", 0)
+        with importing(redis.port) as process:
+            process.prints("following Redis")
+            delete = "return redis.call('DEL', redis.call('RANDOMKEY'))"
+            with Process("redis-cli", "-p", redis.port, "-r", -1, "-i", 0.05, "EVAL", delete, 0) as deleter:
+                deleter.prints("1")
+                cutover().run(1, "still receives writes")
+            cutover().run()
+
+
 def test_killed_import_resumes_and_cutover_needs_an_idle_source():
     cluster = empty_cluster()
     cluster("SET", "stale", 1)

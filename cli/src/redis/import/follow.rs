@@ -11,7 +11,7 @@ use super::{
     cutover::{self, Request},
     rewrite::{Rewriter, is_control},
     skipped::Skipped,
-    source::Source,
+    source::{Latest, Source},
     target::Target,
 };
 use crate::redis::{
@@ -34,17 +34,27 @@ pub struct Follower {
     commands: usize,
     /// The number of those that cannot be the result of expiry or eviction.
     writes: usize,
+    /// The number of the others.
+    deletions: u64,
+}
+
+/// The counts at a moment at which the import had caught up.
+#[derive(Clone, Copy)]
+struct Quiet {
+    latest: Latest,
+    writes: usize,
+    deletions: u64,
 }
 
 impl Follower {
     pub fn new(source: Source, target: Target, skipped: Skipped) -> Follower {
-        Follower { source, target, skipped, progress: Progress::new(), commands: 0, writes: 0 }
+        Follower { source, target, skipped, progress: Progress::new(), commands: 0, writes: 0, deletions: 0 }
     }
 
     pub fn run(mut self, cuts_over: bool) -> Result<()> {
         if cuts_over {
             let mut request = Request::local();
-            return self.await_quiet(&mut request)?.and_then(|()| self.finish(&mut request));
+            return self.await_quiet(&mut request)?.and_then(|quiet| self.finish(&mut request, quiet));
         }
         report::note("following Redis; to finish, stop its writers and run `twofold redis cutover`");
         loop {
@@ -54,7 +64,7 @@ impl Follower {
             }
             let Some(mut request) = Request::poll(&mut self.target)? else { continue };
             let outcome = match self.await_quiet(&mut request) {
-                Ok(Ok(())) => self.finish(&mut request),
+                Ok(Ok(quiet)) => self.finish(&mut request, quiet),
                 Ok(Err(obstacle)) => {
                     let text = format!("{obstacle}; the import continues");
                     report::note(&text);
@@ -140,47 +150,59 @@ impl Follower {
         words[0].make_ascii_uppercase();
         if !is_control(&words[0]) {
             self.commands += 1;
-            self.writes += usize::from(!matches!(&words[0][..], b"DEL" | b"UNLINK"));
+            match &words[..] {
+                [name, _] if matches!(&name[..], b"DEL" | b"UNLINK") => self.deletions += 1,
+                _ => self.writes += 1,
+            }
         }
         Ok(words)
     }
 
+    /// Whether a client has written since then. Deletions count as far as expiry and eviction up to `latest` do not explain them.
+    fn has_writes_since(&self, quiet: Quiet, latest: Option<Latest>) -> bool {
+        let removed = latest.and_then(|latest| latest.removed_keys?.checked_sub(quiet.latest.removed_keys?));
+        self.writes != quiet.writes
+            || removed.is_some_and(|removed| self.deletions - quiet.deletions > removed)
+    }
+
     /// Catches up, and checks that the source is idle. After the inner error, the import can continue.
-    fn await_quiet(&mut self, request: &mut Request) -> Result<Result<()>> {
+    fn await_quiet(&mut self, request: &mut Request) -> Result<Result<Quiet>> {
         let (mut first, obstacle) = (None, |stop: Stop| Ok(Err(stop.about("cannot cut over"))));
         loop {
-            let (latest, sampled) = match self.source.latest_offset() {
-                Ok(offset) => (offset, Instant::now()),
+            let (latest, sampled) = match self.source.latest() {
+                Ok(latest) => (latest, Instant::now()),
                 Err(stop) => return obstacle(stop),
             };
-            while self.source.stream.offset < latest {
-                let behind = HumanBytes(latest - self.source.stream.offset);
+            while self.source.stream.offset < latest.offset {
+                let behind = HumanBytes(latest.offset - self.source.stream.offset);
                 request.report(&mut self.target, || format!("catching up: {behind} left"))?;
                 self.step()?;
             }
-            let (since, writes) = *first.get_or_insert((sampled, self.writes));
-            if self.writes != writes {
+            let now = Quiet { latest, writes: self.writes, deletions: self.deletions };
+            let (since, quiet) = *first.get_or_insert((sampled, now));
+            if self.has_writes_since(quiet, Some(latest)) {
                 return obstacle(Stop::Permanent("Redis still receives writes".into()));
             }
             if sampled - since >= QUIET_PERIOD {
-                return Ok(Ok(()));
+                return Ok(Ok(now));
             }
             std::thread::sleep(QUIET_PERIOD.saturating_sub(since.elapsed()));
         }
     }
 
-    fn finish(&mut self, request: &mut Request) -> Result<()> {
+    fn finish(&mut self, request: &mut Request, quiet: Quiet) -> Result<()> {
         cutover::finish(&mut self.target, request)?;
         if self.skipped.count() > 0 {
             report::note(&format!("{} skipped", counted(self.skipped.count(), "key")));
         }
         // The source may have been shut down by now, which ends the stream with an error.
-        let writes = self.writes;
-        while self.writes == writes
-            && matches!(self.source.stream.wait(Duration::ZERO), Ok(true))
+        let latest = self.source.latest().ok();
+        while self.writes == quiet.writes
+            && latest.is_none_or(|latest| self.source.stream.offset < latest.offset)
+            && matches!(self.source.stream.wait(latest.map_or(Duration::ZERO, |_| POLL_INTERVAL)), Ok(true))
             && self.read_command().is_ok()
         {}
-        if self.writes != writes {
+        if self.has_writes_since(quiet, latest) {
             return fail(
                 "Redis received writes during the cut-over; the cluster has only the data from before them",
             );

@@ -17,7 +17,7 @@ use super::{
     state::Position,
 };
 use crate::redis::{
-    connection::{Connection, read_line},
+    connection::{Connection, info_field, read_line},
     endpoint::Endpoint,
     parse,
     report::{self, Progress},
@@ -66,17 +66,31 @@ impl Source {
         lock(&self.link)
     }
 
-    /// Asks the server for the offset after its latest write.
-    pub fn latest_offset(&self) -> Result<u64> {
+    /// Asks the server how far it has come. One reply has both numbers, so they agree.
+    pub fn latest(&self) -> Result<Latest> {
         let mut connection = Connection::open(&self.endpoint)?;
-        if connection.info("replication", "master_link_status")?.is_some_and(|status| status != "up") {
+        let info = connection.text(&["INFO"])?.unwrap_or_default();
+        let number = |name| info_field(&info, name)?.parse::<u64>().ok();
+        let link_status = info_field(&info, "master_link_status");
+        if link_status.is_some_and(|status| status != "up") {
             return fail(format!("{} is a replica that has lost its primary", connection.name));
         }
-        let history = connection.info("replication", "master_replid")?;
-        let offset = connection.info("replication", "master_repl_offset")?.and_then(|text| text.parse().ok());
-        let offset = offset.filter(|_| history.as_ref() == Some(&self.link().received.history));
-        Ok(offset.ok_or_else(|| format!("{} has changed its replication ID", connection.name))?)
+        let offset = number("master_repl_offset")
+            .filter(|_| info_field(&info, "master_replid") == Some(&self.link().received.history));
+        let removed = number("expired_keys").zip(number("evicted_keys")).filter(|_| link_status.is_none());
+        Ok(Latest {
+            offset: offset.ok_or_else(|| format!("{} has changed its replication ID", connection.name))?,
+            removed_keys: removed.map(|(expired, evicted)| expired + evicted),
+        })
     }
+}
+
+/// The state of the server after its latest write.
+#[derive(Clone, Copy)]
+pub struct Latest {
+    pub offset: u64,
+    /// The keys that have expired or were evicted. A replica does not know their number.
+    pub removed_keys: Option<u64>,
 }
 
 fn lock(link: &Mutex<Link>) -> MutexGuard<'_, Link> {
