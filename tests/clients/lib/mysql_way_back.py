@@ -167,6 +167,13 @@ def test_stored_values_from_another_time_zone():
             assert move.source("SELECT h FROM parted") == [("12",)]
 
 
+def test_a_session_cannot_believe_that_its_writes_are_not_logged():
+    with moved("mysql", *TABLE) as move:
+        assert "sql_log_bin" in refusal(move.here, "SET sql_log_bin = 0")
+        dump = ["SET @MYSQLDUMP_TEMP_LOG_BIN = @@SESSION.SQL_LOG_BIN", "SET @@SESSION.SQL_LOG_BIN = 0"]
+        move.back([*dump, "INSERT INTO t VALUES (4, 4)", "SET @@SESSION.SQL_LOG_BIN = @MYSQLDUMP_TEMP_LOG_BIN"], ROWS)
+
+
 def test_a_rename_keeps_stored_values():
     create = "CREATE TABLE t (id INT PRIMARY KEY, p INT, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED, j JSON, "
     create += "CHECK (id > 0), FOREIGN KEY (p) REFERENCES t (id))"

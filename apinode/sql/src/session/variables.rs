@@ -179,14 +179,18 @@ impl Session {
             Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
         };
         match name.as_str() {
-            // A dump from a server with GTIDs sets it.
-            "sql_log_bin" if self.binary_log.is_some() => {
-                if !flag(value, true)? {
+            // mysqldump saves it first, and turns it off only to avoid new GTIDs. Others mean to keep their writes from replicas.
+            "sql_log_bin" if self.binary_log.is_some() => match flag(value, true)? {
+                true => {}
+                false if self.user_variable("MYSQLDUMP_TEMP_LOG_BIN").is_null() => {
+                    return Err(SqlError::not_supported("sql_log_bin = 0 while the binary log is enabled"));
+                }
+                false => {
                     let text =
                         "sql_log_bin keeps its value, because the binary log has the writes of all sessions";
                     warn(context, codes::NOT_SUPPORTED, text.into());
                 }
-            }
+            },
             REPLICA => {
                 self.require(Privilege::Super)?;
                 if self.cluster_version < ClusterVersion::V18 {
