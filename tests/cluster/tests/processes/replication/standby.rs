@@ -46,11 +46,12 @@ fn a_standby_follows_schema_changes_and_is_promoted() {
          CREATE VIEW v AS SELECT id, c FROM t;
          CREATE TRIGGER logs AFTER INSERT ON t FOR EACH ROW INSERT INTO shop.log VALUES (NEW.u);
          CREATE USER ann IDENTIFIED BY 'secret'; GRANT SELECT ON shop.* TO ann;
+         SET GLOBAL time_zone = '+09:00';
          INSERT INTO t (u) VALUES (50), (60); DELETE FROM t WHERE u = 60",
     );
     let contents =
         "SHOW TABLES; SHOW CREATE TABLE t; SELECT * FROM v ORDER BY id; SELECT * FROM shop.log ORDER BY v;
-                    SELECT id FROM t WHERE u = 20; SELECT id FROM t WHERE c = '8'";
+                    SELECT id FROM t WHERE u = 20; SELECT id FROM t WHERE c = '8'; SELECT @@time_zone";
     standby.await_same(&primary, contents);
     check_read_only(&standby);
     primary.refuses(&format!("add back --source {}", standby.address()), &["a standby of this cluster"]);
@@ -105,6 +106,7 @@ fn check_read_only(standby: &Site) {
         "CREATE DATABASE n",
         "DROP DATABASE shop",
         "DROP USER ann",
+        "SET GLOBAL time_zone = '+01:00'",
     ] {
         let output = text(&standby.try_sql(write));
         assert!(output.contains("1290"), "{write}: {output}");
