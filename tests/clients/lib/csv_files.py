@@ -101,6 +101,20 @@ def test_export_and_scan_omit_nothing():
     assert [done("scan", "files.whole", *limit).count("\n") for limit in ([], ["--limit", "7"])] == [250, 7]
 
 
+def test_global_defaults_change_no_value():
+    sql("CREATE TABLE zoned (id INT PRIMARY KEY, at TIMESTAMP, code CHAR(3))")
+    data = "id,at,code\n1,2026-01-01 00:00:00,a\\b\n2,2026-07-01 12:00:00,c\n"
+    defaults = {"time_zone": "'+09:00'", "sql_mode": "'NO_BACKSLASH_ESCAPES,ANSI_QUOTES'"}
+    sql(";".join(f"SET GLOBAL {name} = {value}" for name, value in defaults.items()))
+    try:
+        done("import", "files.zoned", "-", data=data)
+        assert sql("SELECT at FROM zoned WHERE id = 1").endswith("09:00:00\n")
+        assert done("export", "files.zoned") == data
+        assert done("export", "--query", 'SELECT "at" FROM files.zoned WHERE id = 1') == "at\n2026-01-01 00:00:00\n"
+    finally:
+        sql(";".join(f"SET GLOBAL {name} = DEFAULT" for name in defaults))
+
+
 def test_files_are_read_as_people_save_them():
     sql("CREATE TABLE fruit (id INT PRIMARY KEY, name VARCHAR(30) NOT NULL, unit_price DECIMAL(8,2), picked DATE)")
     pear = '"pear, ""ripe""\nand soft"'
