@@ -279,9 +279,11 @@ def test_connections():
 def test_slow_queries():
     with Session() as other:
         assert other("SELECT @@long_query_time") == [(1,)]
-        other("SET long_query_time = 5")
-        assert other("SHOW WARNINGS")[0][1] == 1235
         before = other.status("SESSION")["Slow_queries"]
+        other("SET long_query_time = 600")
+        other("DO SLEEP(1.1)")
+        assert other.status("SESSION")["Slow_queries"] == before
+        other("SET long_query_time = DEFAULT")
         other("DO SLEEP(1.1)")
         assert other.status("SESSION")["Slow_queries"] == before + 1
 

@@ -190,7 +190,7 @@ fn a_link_needs_the_authority_and_credentials_of_its_source() {
     standby.await_rows("SELECT COUNT(*) FROM t", "0");
     standby.refuses("promote", &["needs SELECT on *.*", "--force"]);
     let log = text(&standby.cluster.command(&["logs", "api1"]));
-    assert_eq!(log.matches("needs SELECT").count(), 1, "{log}");
+    assert_eq!(log.matches("will retry: TF-1020").count(), 1, "{log}");
     assert!(!(log + &standby.status().to_string()).contains("hunter2"));
 
     standby.manage(&format!("change main {}", tls(&primary)));
