@@ -351,6 +351,7 @@ impl ManagementNode {
         self.evaluate = true;
         self.forget_old(now, effects);
         self.drop_removed(now, effects);
+        self.record_certificates();
         self.adapt_failure_timeout(now);
         self.note_behind(now);
         self.note_stand_still(now);

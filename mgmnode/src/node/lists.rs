@@ -34,6 +34,8 @@ pub(super) struct Lists {
     confirmed: BTreeMap<NodeId, (Incarnation, u64)>,
     /// The certificates that peers have reported as refused.
     refused: BTreeSet<CertificateId>,
+    /// Certificates that nodes have presented, until the leader can record them.
+    observed: BTreeMap<NodeId, (Address, CertificateId)>,
     /// When to close the links to removed nodes.
     farewell_ends: Option<Time>,
     /// This process must not take part any more.
@@ -67,15 +69,24 @@ impl ManagementNode {
 
     /// Reports the certificate that a node has presented on its metrics port. The leader records it, if that changes anything.
     pub fn observe_certificate(&mut self, node: NodeId, address: Address, id: CertificateId) {
+        match certificates::observe(self.config(), node, &address, &id, &self.unrecorded_refusals()) {
+            Some(_) => self.lists.observed.insert(node, (address, id)),
+            None => self.lists.observed.remove(&node),
+        };
+    }
+
+    fn unrecorded_refusals(&self) -> Vec<CertificateId> {
+        self.lists.refused.difference(&self.config().certificates.refused).cloned().collect()
+    }
+
+    pub(super) fn record_certificates(&mut self) {
         // A removed node needs its certificate until it has learned of its removal.
         let may_record = self.leading.is_some()
             && self.register.version() >= ClusterVersion::V25
             && self.lists.farewell_ends.is_none()
             && !self.is_behind();
-        let Some(config) = self.register.config().filter(|_| may_record) else { return };
-        let refused: Vec<_> = self.lists.refused.difference(&config.certificates.refused).cloned().collect();
-        if certificates::observe(config, node, &address, &id, &refused).is_some() {
-            let version = self.next_version();
+        while may_record && let Some((node, (address, id))) = self.lists.observed.pop_first() {
+            let (refused, version) = (self.unrecorded_refusals(), self.next_version());
             self.propose(Command::Certificate { node, address, id, refused, version }, Vec::new());
         }
     }

@@ -131,6 +131,7 @@ async fn follow(
     all: Arc<Mutex<Scraped>>,
 ) {
     let (mut follower, mut failures) = (Follower::default(), 0);
+    let (mut logged, mut awaits_certificate) = (administration.logged(), credentials.are_given());
     loop {
         let answer = scrape::read(&address, &credentials).await.map(|answer| {
             if let Some(id) = answer.certificate {
@@ -138,6 +139,7 @@ async fn follow(
             }
             without_unused(&answer.text)
         });
+        awaits_certificate &= answer.is_err();
         let is_running = running.borrow().contains(&name);
         failures = if answer.is_err() && is_running { failures + 1 } else { 0 };
         let revoked = answer.as_ref().err().and_then(|error| conditions::revoked(&name, error));
@@ -159,7 +161,11 @@ async fn follow(
             all.links.insert(name.clone(), links);
             all.conditions.extend(found.map(|found| (name.clone(), found)));
         }
-        time::sleep(EVERY).await;
+        tokio::select! {
+            () = time::sleep(EVERY) => (),
+            // The log reports that the node has joined, and it may fail before the next round.
+            Ok(()) = logged.changed(), if awaits_certificate => (),
+        }
     }
 }
 
