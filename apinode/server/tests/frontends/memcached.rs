@@ -415,9 +415,9 @@ fn of_flushes_with_delay_one_waits() {
         let heard = tokio::task::spawn_blocking(move || say(address, said.as_bytes())).await.unwrap();
         assert_eq!(heard, "STORED\r\nOK\r\n");
         let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-        // The listener, the cluster, the flush, the authenticator and the account poll.
+        // The listener, the cluster, the flush, the triggers, the authenticator and the account poll.
         let deadline = Instant::now() + Duration::from_secs(30);
-        while tasks() > 5 {
+        while tasks() > 6 {
             assert!(Instant::now() < deadline, "{} tasks", tasks());
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert!(tasks() < 100, "{} tasks", tasks());
