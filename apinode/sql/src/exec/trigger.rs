@@ -27,7 +27,8 @@ use crate::{
 fn localized(table: &BoundTable, mut row: Vec<Datum>, context: &Context<'_>) -> Vec<Datum> {
     // A BEFORE trigger may have yet to supply what the expression needs.
     let local = |expr: &Expr| expr.evaluate(&row, context).unwrap_or(Datum::Null);
-    let local: Vec<_> = table.local_columns.iter().map(|(at, expr)| (*at, local(expr))).collect();
+    let local: Vec<_> =
+        table.local_columns.iter().filter(|_| !row.is_empty()).map(|(at, expr)| (*at, local(expr))).collect();
     rows::normalize_json(table, &mut row);
     for (value, declared) in row.iter_mut().zip(&table.columns) {
         if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, declared.sql_type) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_proto::schema::Schema;
+use twofold_proto::{catalog::ColumnDef, schema::Schema};
 
 use super::alter_method::geometry;
 use crate::{
@@ -54,7 +54,6 @@ impl Binder<'_> {
         let from = From::of_table(old.clone());
         let names = Names::of(&from, "field list");
         let mut sources = vec![ColumnSource::Added; new.columns.len()];
-        let mut same_generated = Vec::new();
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
             let (before, after) = (old.schema.column(source), new.schema.column(to));
             let is_unchanged = old.sql_type(source) == new.sql_type(to)
@@ -67,8 +66,6 @@ impl Binder<'_> {
                 && (after.nullable || !before.nullable)
                 && (old.columns[source].auto_increment || !new.columns[to].auto_increment);
             sources[to] = if new.columns[to].is_generated() {
-                same_generated
-                    .extend((is_unchanged && before.generated == after.generated).then_some((to, source)));
                 ColumnSource::Added
             } else if is_unchanged {
                 ColumnSource::Unchanged(source)
@@ -84,23 +81,24 @@ impl Binder<'_> {
                 ColumnSource::Converted(localized(normalized(value, &old.schema), self.session.time_zone()))
             };
         }
-        same_generated.sort_unstable();
-        self.keep_zoned_values(&new, &same_generated, &mut sources);
+        self.keep_zoned_values(&old, &new, &mut sources);
         Conversion { old, new, sources }
     }
 
-    /// Copies the STORED values that came from their writers' time zones, unless their inputs change. `same_generated` pairs the
-    /// generated columns whose definitions stay with their old positions.
-    fn keep_zoned_values(
-        &self,
-        new: &BoundTable,
-        same_generated: &[(usize, usize)],
-        sources: &mut [ColumnSource],
-    ) {
+    /// Copies the STORED values that came from their writers' time zones, unless their definitions or inputs change.
+    fn keep_zoned_values(&self, old: &BoundTable, new: &BoundTable, sources: &mut [ColumnSource]) {
         let Ok(is_zoned) = self.zoned_columns(new) else { return };
         let mut is_same: Vec<bool> =
             sources.iter().map(|it| matches!(it, ColumnSource::Unchanged(_))).collect();
-        for &(to, source) in same_generated {
+        for (to, after) in
+            new.schema.def().columns.iter().enumerate().filter(|(_, it)| it.generated.is_some())
+        {
+            let is_same_column = |before: &ColumnDef| {
+                (&before.name, &before.generated, &before.declared_type, before.collator)
+                    == (&after.name, &after.generated, &after.declared_type, after.collator)
+                    && (after.nullable || !before.nullable)
+            };
+            let Some(source) = old.schema.def().columns.iter().position(is_same_column) else { continue };
             let reads =
                 self.column_expression(new, to, &TimeZone::default()).map(|expr| rows::needed([&expr]));
             is_same[to] = reads.is_ok_and(|reads| reads.iter().all(|&at| is_same[usize::from(at)]));
