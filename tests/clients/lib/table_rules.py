@@ -8,6 +8,7 @@ import struct
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from itertools import product
 
 import pymysql
@@ -106,12 +107,12 @@ def test_values_are_accepted_and_refused_as_by_sql():
                 assert rows("typed") == [(1, stored)]
         for value in bad:
             with checking(sql_type, value):
-                raises(pymysql.MySQLError, lambda: store_by_sql(value))
+                raises(pymysql.MySQLError, partial(store_by_sql, value))
             for writer in writers_of(value):
                 with checking(sql_type, writer.name, value):
                     given = form(value, writer.is_textual)
                     for write, key in (writer.put, 2), (writer.update, 1):
-                        error = str(raises(Refused, lambda: write("typed", key, given)))
+                        error = str(raises(Refused, partial(write, "typed", key, given)))
                         assert re.search(r"column \W?v\b|GEOMETRY", error), error
                     assert rows("typed") == [(1, stored)]
 
@@ -149,9 +150,9 @@ def test_arithmetic_and_appending_stay_within_the_type():
             create("typed", f"id INT PRIMARY KEY, v {sql_type}")
             store_by_sql(value)
             before = rows("typed")
-            raises(Refused, lambda: change("typed", 1, **how))
-            raises(Refused, lambda: change("typed", 1, INDEPENDENT, **how))
-            raises(Refused, lambda: memcached(*line))
+            raises(Refused, partial(change, "typed", 1, **how))
+            raises(Refused, partial(change, "typed", 1, INDEPENDENT, **how))
+            raises(Refused, partial(memcached, *line))
             assert rows("typed") == before
 
 
@@ -191,7 +192,7 @@ def test_constraints_hold():
             with checking(definition, options, writer.name):
                 sql("DELETE FROM constrained")
                 writer.put("constrained", 1, 1)
-                raises(Refused, lambda: writer.put("constrained", key, value))
+                raises(Refused, partial(writer.put, "constrained", key, value))
                 assert rows("constrained") == [(1, 1)]
 
 
@@ -225,9 +226,9 @@ def test_triggers_fire_once_and_can_refuse():
             writer.put("guarded", 1, 6)
             writer.update("guarded", 1, 13)
             for refused in (
-                lambda: writer.put("guarded", 2, -1),
-                lambda: writer.update("guarded", 1, -1),
-                lambda: writer.delete("guarded", 1),
+                partial(writer.put, "guarded", 2, -1),
+                partial(writer.update, "guarded", 1, -1),
+                partial(writer.delete, "guarded", 1),
             ):
                 assert "forbidden" in str(raises(Refused, refused))
             assert rows("guarded") == [(1, 13, 26)]
