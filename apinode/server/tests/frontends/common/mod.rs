@@ -349,6 +349,7 @@ impl Fake {
                 self.publish()
             }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
+            Request::Schema => Answer::Schema(self.tables.newest().definitions().to_catalog().into()),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
             Request::OpenSnapshot { .. }
             | Request::OpenOptimisticSnapshot { .. }
@@ -357,8 +358,7 @@ impl Fake {
             | Request::AwaitDurable(_)
             | Request::AwaitSafe(_)
             | Request::Within(..)
-            | Request::Stream(_)
-            | Request::Schema => {
+            | Request::Stream(_) => {
                 panic!("the fake cluster has neither snapshots nor lock options")
             }
         }
