@@ -521,7 +521,7 @@ def test_every_protocol_refuses_what_the_old_server_cannot_store():
         assert late in refusal(move.here, "INSERT INTO t (id, at) VALUES (5, NULL), (6, '2040-01-01')")
         move.here("COMMIT")
         assert late in put("shop.t", 2, {"at": "2040-01-01T00:00:00Z"})
-        assert late in twofold("set", "shop.t", "id=2", f"at={2**31 * 10**6}", check=False)
+        assert late in twofold("set", "shop.t", "id=2", "at=2040-01-01", check=False)
         assert outside in put("shop.parts", 20, {"v": 1})
         assert outside in twofold("set", "shop.parts", "id=20", "v=1", check=False)
         assert outside in memcached(b"set part:20 0 0 1\r\n1\r\n")

@@ -206,6 +206,12 @@ pub(super) struct DirectWrite {
 
 impl<'s> PlainWrite<'s> {
     pub fn of(statement: &'s Statement, env: &Env<'_>) -> Option<PlainWrite<'s>> {
+        // Only the planner computes local columns.
+        match statement {
+            Statement::Update(update) if !update.table.local_columns.is_empty() => return None,
+            Statement::Delete(delete) if !delete.table.local_columns.is_empty() => return None,
+            _ => {}
+        }
         let (write, given, is_simple) = match statement {
             Statement::Update(update) => {
                 let is_simple =
