@@ -219,8 +219,8 @@ def test_json_from_other_writers_has_that_text_too():
     sql = Session()
     sql("CREATE TABLE docs (id INT PRIMARY KEY, d JSON)")
     twofold("set", "docs", "id=1", 'd={"size":2.0e0,"id":1}')
-    twofold("set", "docs", "id=2", "d={no JSON")
-    assert sql("SELECT d FROM docs ORDER BY id") == [('{"id": 1, "size": 2.0}',), ("{no JSON",)]
+    twofold("set", "docs", "id=2", "d={no JSON", succeeds=False)
+    assert sql("SELECT d FROM docs ORDER BY id") == [('{"id": 1, "size": 2.0}',)]
     assert "2.0e0" in twofold("get", "docs", "1")
 
 
