@@ -105,7 +105,7 @@ fn a_mapped_table_that_does_not_fit_is_refused_in_words() {
     );
     assert_eq!(
         refused(|_, m| m.values = vec!["since".into()]),
-        "table `users` needs `since` to be numeric, boolean, text or binary"
+        "table `users` needs `since` to be integer, floating-point, boolean, text or binary"
     );
     assert_eq!(
         refused(|_, m| m.flags = Some("age".into())),
