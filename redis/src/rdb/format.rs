@@ -4,7 +4,7 @@
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Format {
-    /// Like `Redis7`, but it crashes no server: the others refuse a payload with a [`Difference::Trailer`], and no file has one.
+    /// Like `Redis7`, but it crashes no server: the others refuse a stream whose trailers differ, and no file has one.
     #[default]
     Auto,
     Redis7,
