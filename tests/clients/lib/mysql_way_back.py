@@ -567,7 +567,7 @@ def test_every_protocol_refuses_what_the_old_server_cannot_store():
 
         command("binlog", "disable")
         move.here("UPDATE t SET at = d")
-        assert put("shop.parts", 2, {"k": "2031-01-01"}) == ""
+        assert outside in put("shop.parts", 2, {"k": "2031-01-01"})
 
 
 def test_a_failed_cutover_leaves_no_way_back():
