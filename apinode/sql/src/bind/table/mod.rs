@@ -64,12 +64,12 @@ impl BoundTable {
         self.local_columns.iter().find(|(at, _)| *at == column).map(|(_, expr)| expr)
     }
 
-    /// An expression of one or more of its stored rows in succession, which sees their columns as a session in this zone does.
+    /// An expression of a stored row that sees its columns as a session in this zone does. In an upsert, the new row follows, and
+    /// then columns of other tables.
     pub(crate) fn as_seen(&self, expr: &Expr, zone: &TimeZone) -> Expr {
-        expr.with_columns(&|index, of| match self.local_column(index % self.columns.len()) {
-            Some(local) => {
-                local.with_columns(&|at, of| Expr::Column(index - index % self.columns.len() + at, of))
-            }
+        let width = self.columns.len();
+        expr.with_columns(&|index, of| match self.local_column(index % width).filter(|_| index < 2 * width) {
+            Some(local) => local.with_columns(&|at, of| Expr::Column(index - index % width + at, of)),
             None => localized(normalized(Expr::Column(index, of), &self.schema), zone),
         })
     }
