@@ -229,14 +229,15 @@ impl Frontend for Thread {
             if !read_more(&mut stream, connection.input()).await? {
                 return Ok(None);
             }
+            let way = Way::of_cache(&stream)?;
             let known = if connection.input().first() == Some(&REQUEST_MAGIC) {
                 connection = binary_connection(std::mem::take(connection.input()));
-                match self.access.authenticate(None, Way::of_cache(&stream)?, &memory).await {
+                match self.access.authenticate(None, way, &memory).await {
                     Ok(known) => Some((known, Seat::default())),
-                    Err(_) => self.log_in_by_sasl(&mut stream, connection.input(), &memory).await?,
+                    Err(_) => self.log_in_by_sasl(&mut stream, way, connection.input(), &memory).await?,
                 }
             } else {
-                self.log_in(&mut stream, connection.input(), &memory).await?
+                self.log_in(&mut stream, way, connection.input(), &memory).await?
             };
             Ok::<_, io::Error>(known.map(|known| (stream, memory, known)))
         };
@@ -264,8 +265,12 @@ impl Frontend for Thread {
             // A login ends the previous session even if it fails.
             drop((known, seat));
             connection = binary_connection(input);
-            match time::timeout(LOGIN_TIME, self.log_in_by_sasl(&mut stream, connection.input(), &memory))
-                .await??
+            let way = Way::of_cache(&stream)?;
+            match time::timeout(
+                LOGIN_TIME,
+                self.log_in_by_sasl(&mut stream, way, connection.input(), &memory),
+            )
+            .await??
             {
                 Some(next) => session = next,
                 None => return Ok(()),
@@ -413,10 +418,10 @@ impl Thread {
     async fn log_in(
         &self,
         stream: &mut Stream,
+        way: Way,
         input: &mut Vec<u8>,
         memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
-        let way = Way::of_cache(stream)?;
         let silent = match self.access.authenticate(None, way, memory).await {
             Ok(known) => Some(known),
             Err(error) if error.code == ErrorCode::NotKnown => None,
@@ -466,10 +471,10 @@ impl Thread {
     async fn log_in_by_sasl(
         &self,
         stream: &mut Stream,
+        way: Way,
         input: &mut Vec<u8>,
         memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
-        let way = Way::of_cache(stream)?;
         loop {
             let (mut out, mut session) = (Vec::new(), None);
             let next = sasl::negotiate(input, &mut out);

@@ -206,12 +206,6 @@ pub(super) struct DirectWrite {
 
 impl<'s> PlainWrite<'s> {
     pub fn of(statement: &'s Statement, env: &Env<'_>) -> Option<PlainWrite<'s>> {
-        // Only the planner computes local columns.
-        match statement {
-            Statement::Update(update) if !update.table.local_columns.is_empty() => return None,
-            Statement::Delete(delete) if !delete.table.local_columns.is_empty() => return None,
-            _ => {}
-        }
         let (write, given, is_simple) = match statement {
             Statement::Update(update) => {
                 let is_simple =
@@ -237,7 +231,9 @@ impl<'s> PlainWrite<'s> {
         // The planner may have turned such a subquery into a join, and then its slot has no value.
         let is_set =
             |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer != Answer::Value);
+        // Only the planner computes local columns.
         Some(write)
+            .filter(|write| write.table.local_columns.is_empty())
             .filter(|write| is_simple && !given.iter().any(is_set) && !env.needs_whole_rows(write.table))
     }
 
