@@ -363,7 +363,6 @@ impl Assembly {
     ///
     /// # Errors
     /// If a column does not exist or is named twice, or its value does not fit; or the first of those given.
-    #[doc(hidden)]
     pub fn of_given_columns<'v>(
         kind: OperationKind,
         schema: &Arc<Schema>,

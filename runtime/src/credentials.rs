@@ -154,7 +154,6 @@ impl Credentials {
     }
 
     /// Whether the process has a secret, and this is it.
-    #[doc(hidden)]
     pub fn is_secret(&self, password: &[u8]) -> bool {
         self.secret.as_ref().is_some_and(|secret| secret.is(password))
     }

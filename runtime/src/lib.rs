@@ -69,7 +69,6 @@ pub use listener::Listener;
 pub use local::uses_unix_socket;
 pub use mailbox::Mailbox;
 pub use metrics::Metrics;
-#[doc(hidden)]
 pub use origin::Origin;
 pub use tls::Credentials;
 #[doc(hidden)]
