@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Subcommand)]
 pub enum Command {
-    /// Shows the cluster version, the newest version that each node supports, and the next step.
+    /// Shows the cluster version, the newest version that each node supports, what finalizing changes, and the next step.
     Status {
         /// Print JSON.
         #[arg(long)]
@@ -70,15 +70,19 @@ fn to_json(versions: &GetVersionsResponse) -> serde_json::Value {
         "target_version": versions.target_version,
         "nodes": nodes.collect::<Vec<_>>(),
         "blockers": versions.blockers,
+        "changes": versions.changes,
     })
 }
 
 fn report(versions: &GetVersionsResponse) -> String {
-    let GetVersionsResponse { cluster_version, target_version, nodes, blockers } = versions;
+    let GetVersionsResponse { cluster_version, target_version, nodes, blockers, changes } = versions;
     let mut text = format!("cluster version {cluster_version}\n\nnode    supports\n");
     for node in nodes {
         let supports = node.supports.map_or("unknown (not connected)".into(), |version| version.to_string());
         text += &format!("{:<8}{supports}\n", node.name);
+    }
+    if !changes.is_empty() {
+        text += &format!("\nFinalizing changes the following:\n- {}.\n", changes.join(".\n- "));
     }
     let next = if target_version == cluster_version {
         "No upgrade is pending.".into()

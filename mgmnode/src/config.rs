@@ -83,7 +83,7 @@ settings! {
     "cluster": "repeatable_read" = "\"serializable\"", "default behavior of SQL's REPEATABLE READ: \"serializable\" or \"snapshot\"";
     "cluster": "change_retention" = "\"1GiB\"", "recent redo that each data node keeps on disk for change streams, backups and replication, 64MiB or more";
     "cluster": "durability" = "\"disk\"", "when commits are acknowledged, unless the client, API node or table chooses: \"disk\", once all replicas have flushed them, or \"memory\"";
-    "cluster": "sql_profile" = "\"twofold\"", "defaults for SQL: \"innodb\" gives MySQL's isolation level, lock waits and JSON text; repeatable_read and lock_wait_timeout_ms override it if they are given";
+    "cluster": "sql_profile" = "\"innodb\"", "defaults for SQL: \"innodb\" gives MySQL's isolation level and lock waits, \"twofold\" READ COMMITTED and short waits; an upgraded cluster keeps its value; repeatable_read and lock_wait_timeout_ms override it if they are given";
     "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
     "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
     "mgm": "port" = "1186", "port for nodes, the command line and gRPC";

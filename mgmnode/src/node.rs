@@ -509,8 +509,7 @@ impl ManagementNode {
             }
             Committed::Command { bytes, .. } => {
                 let proposal: Proposal = format::decode(&bytes).expect("entries are checked on arrival");
-                self.register.raise_version(format::version_of(&bytes));
-                let applied = proposal.command.map(|command| self.register.apply(command));
+                let applied = self.register.apply_entry(format::version_of(&bytes), proposal.command);
                 if applied.as_ref().is_none_or(Applied::is_done) {
                     let log =
                         proposal.events.into_iter().map(|event| self.register.note(proposal.at_ms, event));

@@ -362,9 +362,30 @@ impl Register {
         self.version
     }
 
-    /// Records that an entry of this version was committed.
-    pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
+    /// Applies a committed entry, which was encoded at `version`.
+    pub(crate) fn apply_entry(
+        &mut self,
+        version: ClusterVersion,
+        command: Option<Command>,
+    ) -> Option<Applied> {
         self.version = self.version.max(version);
+        let is_new_cluster = matches!(command, Some(Command::View { .. })) && !self.has_view();
+        let applied = command.map(|command| self.apply(command));
+        if self.version >= ClusterVersion::V25
+            && self.has_view()
+            && self.catalog.sql.initial_profile.is_none()
+        {
+            let before = self.catalog.clone();
+            self.catalog.upgrade_sql_settings(is_new_cluster);
+            self.changed();
+            self.history.record(&self.catalog.delta_to(&before));
+        }
+        applied
+    }
+
+    /// Whether the cluster has begun. A store without a view has no catalog yet, or has lost it.
+    pub(crate) fn has_view(&self) -> bool {
+        self.view().number != ViewNumber::default()
     }
 
     /// Applies a command.

@@ -15,6 +15,7 @@ use crate::{
     message::{Catalog, CatalogChange},
     replication::Replication,
     schema::Table,
+    sql_profile::SqlSettings,
     sql_view::SqlView,
     stored_program::{ProgramChange, StoredProgram},
     wire::Malformed,
@@ -51,6 +52,8 @@ pub struct CatalogDelta {
     /// The new values of SET GLOBAL, if any has changed.
     #[n(9)]
     pub globals: Option<Globals>,
+    #[n(10)]
+    sql: Option<SqlSettings>,
 }
 
 /// Everything that a catalog holds about one table.
@@ -133,6 +136,7 @@ impl CatalogDelta {
             programs: Splice::between(&old.programs, &new.programs),
             replication: (old.replication != new.replication).then(|| new.replication.clone()),
             globals: (old.globals != new.globals).then(|| new.globals.clone()),
+            sql: (old.sql != new.sql).then_some(new.sql),
             drops: None,
         }
     }
@@ -183,6 +187,7 @@ impl CatalogDelta {
         if let Some(globals) = &self.globals {
             catalog.globals.clone_from(globals);
         }
+        catalog.sql = self.sql.unwrap_or(catalog.sql);
         Ok(())
     }
 
@@ -229,6 +234,7 @@ impl Definitions {
             programs,
             replication: (self.replication != new.replication).then(|| (*new.replication).clone()),
             globals: (self.globals != new.globals).then(|| (*new.globals).clone()),
+            sql: (self.sql != new.sql).then_some(new.sql),
             drops: None,
         }
     }
@@ -264,6 +270,7 @@ impl Definitions {
         if let Some(globals) = &delta.globals {
             self.globals = Arc::new(globals.clone());
         }
+        self.sql = delta.sql.unwrap_or(self.sql);
         Ok(())
     }
 }
@@ -329,6 +336,7 @@ mod tests {
             catalog.views = views.into_iter().map(|name| SqlView { name, ..SqlView::default() }).collect();
             catalog.replication.site = site;
             catalog.globals.variables.extend((version % 2 == 0).then(|| ("a".into(), version.to_string())));
+            catalog.sql.is_read_only = version % 3 == 0;
             catalog
         })
     }

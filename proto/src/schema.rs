@@ -910,7 +910,7 @@ impl Schema {
         self.changed(|schema| schema.is_closed = is_closed)
     }
 
-    /// The same schema in a cluster whose `sql_profile` gives SQL the normal form of JSON columns, or does not.
+    /// The same schema in a cluster that gives SQL the normal form of JSON columns, or does not.
     #[doc(hidden)]
     #[must_use]
     pub fn with_normal_json(self, has_normal_json: bool) -> Schema {

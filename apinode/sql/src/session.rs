@@ -410,7 +410,7 @@ impl Session {
 
     /// Whether a string gets its normal form when it is stored as JSON. A source's text is normal already, and its long numbers are decimals.
     pub(crate) fn normalizes_json(&self) -> bool {
-        self.has_innodb_profile() && !self.is_replica
+        self.has_mysql_rules() && !self.is_replica
     }
 
     /// Whether it runs the server's own statements.
@@ -423,13 +423,16 @@ impl Session {
         self.sql.is_read_only || self.replication.is_standby
     }
 
-    /// Whether the session follows `sql_profile = "innodb"`.
-    pub fn has_innodb_profile(&self) -> bool {
-        self.sql.profile == SqlProfile::Innodb
+    /// See [`SqlSettings::has_mysql_rules`].
+    pub fn has_mysql_rules(&self) -> bool {
+        self.sql.has_mysql_rules()
     }
 
     fn default_isolation(&self) -> Isolation {
-        if self.has_innodb_profile() { Isolation::RepeatableRead } else { Isolation::ReadCommitted }
+        match self.sql.profile {
+            SqlProfile::Innodb => Isolation::RepeatableRead,
+            _ => Isolation::ReadCommitted,
+        }
     }
 
     /// The longest wait for a row lock, unless it is the cluster's `lock_wait_timeout_ms`.

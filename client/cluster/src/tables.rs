@@ -11,7 +11,7 @@ use twofold_proto::{
     message::Catalog,
     mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
     schema::Schema,
-    sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
+    sql_profile::{SQL_SETTINGS_TABLE, SqlSettings},
     sql_view::SqlView,
     stored_program::{ProgramKey, StoredProgram},
     way_back::WAY_BACK_TABLE,
@@ -83,7 +83,7 @@ impl Tables {
     ) -> Result<Tables, Error> {
         let (mut by_name, mut loaded) = (self.by_name.clone(), self.loaded);
         let mut affected = new.affected_tables(old);
-        if sql_settings.profile != self.sql_settings.profile {
+        if sql_settings.has_mysql_rules() != self.sql_settings.has_mysql_rules() {
             affected.extend(new.tables().map(|table| table.id));
         }
         for table in affected.iter().filter_map(|&id| old.table_by_id(id)) {
@@ -92,7 +92,7 @@ impl Tables {
         let tables = affected.iter().filter_map(|&id| new.table_by_id(id));
         for table in tables.filter(|table| !SECRET_TABLES.contains(&&*table.name)) {
             let schema = new.schema(table).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
-            let schema = schema.with_normal_json(sql_settings.profile == SqlProfile::Innodb);
+            let schema = schema.with_normal_json(sql_settings.has_mysql_rules());
             by_name.insert(table.name.as_str().into(), Arc::new(schema));
             loaded += 1;
         }

@@ -406,6 +406,7 @@ impl Upgrade for Service {
             target_version: versions.target().0.into(),
             nodes: nodes.collect(),
             blockers: versions.blockers(),
+            changes: versions.changes,
         }))
     }
 

@@ -36,7 +36,6 @@ pub(crate) fn in_effect(config: &ClusterConfig, sql: SqlSettings) -> ClusterConf
 pub fn write_with_sql(config: &ClusterConfig, sql: SqlSettings, source: impl Fn(&str) -> String) -> String {
     let profile = (SQL_PROFILE, format!("\"{}\"", sql.profile.name()));
     let is_given = |key: &str| match key {
-        SQL_PROFILE => sql.is_explicit || sql.profile != SqlProfile::default(),
         REPEATABLE_READ => sql.has_repeatable_read,
         LOCK_WAIT_TIMEOUT => sql.has_lock_wait_timeout,
         _ => true,
@@ -59,8 +58,7 @@ impl<'a> Reader<'a> {
             is_explicit: profile.is_some(),
             has_repeatable_read: self.value(cluster, REPEATABLE_READ, true).is_some(),
             has_lock_wait_timeout: self.value(cluster, LOCK_WAIT_TIMEOUT, true).is_some(),
-            is_read_only: false,
-            durability: None,
+            ..SqlSettings::default()
         }
     }
 }

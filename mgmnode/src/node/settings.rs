@@ -5,7 +5,6 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::ViewNumber,
     replication::read_only,
     sql_profile::{SqlProfile, SqlSettings},
     time::Time,
@@ -136,7 +135,7 @@ impl ManagementNode {
             }
             SQL_PROFILE => {
                 let requested = is_set.then(|| config::parse_profile(value)).transpose().map_err(wrong)?;
-                let [before, after] = [sql.profile, requested.unwrap_or(self.file_sql.profile)]
+                let [before, after] = [sql.profile, requested.unwrap_or(self.file_profile(sql))]
                     .map(|profile| format!("\"{}\"", profile.name()));
                 (StoredSetting::Profile(requested), before, after)
             }
@@ -166,7 +165,7 @@ impl ManagementNode {
     pub(super) fn usable_file(&self) -> Result<ClusterConfig, String> {
         let version = self.register.version();
         let usable = config::supported_part(&self.file, version);
-        if self.register.view().number != ViewNumber::default() {
+        if self.register.has_view() {
             if version < ClusterVersion::V11 && !usable.roster.is_initial() {
                 return Err(version.unsupported("the [nodes] section", ClusterVersion::V11).text);
             }
@@ -181,7 +180,7 @@ impl ManagementNode {
 
     /// Checks that a cluster at `version` can have the profile of this node's file.
     pub(super) fn check_profile_supported(&self, version: ClusterVersion) -> Result<(), Error> {
-        if self.file_sql.profile == SqlProfile::default() {
+        if self.file_sql.profile == SqlProfile::Twofold {
             Ok(())
         } else {
             config::check_supported(SQL_PROFILE, version)
@@ -268,13 +267,13 @@ impl ManagementNode {
             };
             let is_set = if key == SQL_PROFILE { sql.is_explicit } else { self.register.is_set(key) };
             let present = value(config, sql.profile);
-            let source = match (is_set, present == value(&defaults, SqlProfile::default())) {
+            let source = match (is_set, present == value(&defaults, sql.default_profile())) {
                 (true, _) => "set by `twofold config set`",
                 // The file may say so, too.
                 (false, true) => "default",
                 (false, false) => "twofold.toml",
             };
-            let own = value(&self.file, self.file_sql.profile);
+            let own = value(&self.file, self.file_profile(sql));
             match own == present {
                 true => source.into(),
                 false => format!("{source}; the twofold.toml of {} has {own}", self.name(self.id)),

@@ -4,7 +4,6 @@ use twofold_proto::{
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::ViewNumber,
     message::{Catalog, CatalogChange},
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
     time::Time,
@@ -43,19 +42,27 @@ impl ManagementNode {
         self.register.definitions().sql_settings()
     }
 
+    /// The profile according to this node's file.
+    pub(super) fn file_profile(&self, present: SqlSettings) -> SqlProfile {
+        if self.file_sql.is_explicit { self.file_sql.profile } else { present.default_profile() }
+    }
+
     /// The settings that the catalog should hold.
     pub(super) fn wanted_sql_settings(&self) -> SqlSettings {
-        let present = self.sql_settings();
+        self.sql_settings_after(self.sql_settings())
+    }
+
+    fn sql_settings_after(&self, present: SqlSettings) -> SqlSettings {
         let requested = self.setting.as_ref().and_then(|setting| setting.stored);
         let (profile, is_explicit) = match requested {
             Some(StoredSetting::Profile(profile)) => {
-                (profile.unwrap_or(self.file_sql.profile), profile.is_some())
+                (profile.unwrap_or(self.file_profile(present)), profile.is_some())
             }
             _ if present.is_explicit || self.sql.is_file_rejected => (present.profile, present.is_explicit),
-            _ => (self.file_sql.profile, false),
+            _ => (self.file_profile(present), false),
         };
         let overrides =
-            |key, is_in_file| profile != SqlProfile::default() && (is_in_file || self.register.is_set(key));
+            |key, is_in_file| profile == SqlProfile::Innodb && (is_in_file || self.register.is_set(key));
         SqlSettings {
             profile,
             is_explicit,
@@ -69,6 +76,7 @@ impl ManagementNode {
                 Some(StoredSetting::Durability(durability)) => durability,
                 _ => present.durability,
             },
+            initial_profile: present.initial_profile,
         }
     }
 
@@ -145,16 +153,16 @@ impl ManagementNode {
     /// Keeps the profile of a rebuilt catalog if this node's file names none: the file may have been lost with the store.
     pub(super) fn keep_profile(&self, catalog: &mut Catalog) {
         let sql = SqlSettings::of(catalog);
-        if sql.profile != SqlProfile::default() && !sql.is_explicit && !self.file_sql.is_explicit {
+        if sql.profile != sql.default_profile() && !sql.is_explicit && !self.file_sql.is_explicit {
             SqlSettings { is_explicit: true, ..sql }.store(catalog);
         }
     }
 
-    /// The settings for `twofold config show`. A store without a view has no catalog yet, or has lost it.
+    /// The settings for `twofold config show`. Until the cluster has begun, they are those of a new one.
     pub(super) fn shown_sql_settings(&self) -> SqlSettings {
-        let has_catalog = self.register.view().number != ViewNumber::default();
-        let sql = if has_catalog { self.sql_settings() } else { self.wanted_sql_settings() };
-        match sql.profile == SqlProfile::default() {
+        let new = SqlSettings { initial_profile: Some(SqlProfile::Innodb), ..SqlSettings::default() };
+        let sql = if self.register.has_view() { self.sql_settings() } else { self.sql_settings_after(new) };
+        match sql.profile == SqlProfile::Twofold {
             true => SqlSettings { has_repeatable_read: true, has_lock_wait_timeout: true, ..sql },
             false => sql,
         }

@@ -5,6 +5,7 @@
 
 use raft::eraftpb;
 use twofold_proto::{
+    catalog::{CatalogTable, DeclaredType, Definitions, Purpose},
     error::{Error, ErrorCode, counted},
     format::{self, ClusterVersion},
     ids::{Endpoint, NodeId, WorkerId},
@@ -35,6 +36,8 @@ pub struct Versions {
     pub nodes: Vec<(String, Option<ClusterVersion>)>,
     /// The newest version that each connection of a native client supports.
     pub clients: Vec<ClusterVersion>,
+    /// The changes of behavior that finalizing would bring, and that can break applications.
+    pub changes: Vec<String>,
 }
 
 impl Versions {
@@ -83,11 +86,16 @@ impl ManagementNode {
             self.versioned_peers().filter_map(move |(peer, version)| (peer == node).then_some(version))
         };
         let supported = |node| if node == self.id { Some(self.links.supported()) } else { of(node).min() };
-        Versions {
+        let mut versions = Versions {
             active: self.register.version(),
             nodes: self.config().nodes().map(|(id, _, name)| (name, supported(id))).collect(),
             clients: of(NodeId(0)).collect(),
+            changes: Vec::new(),
+        };
+        if versions.active < ClusterVersion::V25 && versions.target() >= ClusterVersion::V25 {
+            versions.changes = breaking_changes(self.register.definitions());
         }
+        versions
     }
 
     /// A new cluster has no data to roll back with, so it starts at the newest version that its running nodes share.
@@ -215,6 +223,46 @@ impl ManagementNode {
         let proposal = self.proposal(command, events);
         self.replica.propose(format::encode(version.max(self.register.version()), &proposal))
     }
+}
+
+/// What cluster version 25 changes for the applications of a cluster with this catalog.
+fn breaking_changes(catalog: &Definitions) -> Vec<String> {
+    const NAMES_MAX: usize = 20;
+    let affecting = |change: &str, names: Vec<&str>| {
+        let more = names.len().checked_sub(NAMES_MAX).filter(|&more| more > 0);
+        let more = more.map_or(String::new(), |more| format!(" and {more} more"));
+        (!names.is_empty())
+            .then(|| format!("{change}: {}{more}", names[..names.len().min(NAMES_MAX)].join(", ")))
+    };
+    let tables = |is_affected: &dyn Fn(&CatalogTable) -> bool| {
+        let tables = catalog.tables().filter(|table| table.purpose == Purpose::User && is_affected(table));
+        tables.map(|table| table.name.as_str()).collect()
+    };
+    let mut changes = Vec::from_iter(affecting(
+        "Native clients can no longer make writes that would skip the triggers of these tables",
+        tables(&|table| !catalog.triggers(&table.name).is_empty()),
+    ));
+    if catalog.sql_settings().has_mysql_rules() {
+        return changes;
+    }
+    changes.extend(
+        [
+            "LOCK TABLES ... WRITE also blocks readers, and schema changes wait for transactions that have read the table",
+            "Subqueries in SET, DO, CALL, IF and RETURN take shared locks",
+            "WITH CONSISTENT SNAPSHOT takes effect only at REPEATABLE READ",
+        ]
+        .map(String::from),
+    );
+    changes.extend(affecting(
+        "SQL returns MySQL's normal form of the JSON columns in these tables",
+        tables(&|table| table.columns.iter().any(|column| column.declared_type == DeclaredType::Json)),
+    ));
+    let views = catalog.views().iter().filter(|view| !view.invoker);
+    changes.extend(affecting(
+        "These views fail for every user if their definer is missing or lacks privileges",
+        views.map(|view| view.name.as_str()).collect(),
+    ));
+    changes
 }
 
 fn is_angel(endpoint: Endpoint) -> bool {

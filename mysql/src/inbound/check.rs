@@ -6,7 +6,6 @@ mod values;
 
 use twofold_binlog::object::Kind;
 use twofold_client::handle::Handle;
-use twofold_proto::sql_profile::SqlProfile;
 use twofold_stream::host;
 
 pub(super) use self::definitions::definers;
@@ -196,12 +195,10 @@ async fn compare_behavior(
     subject: &Subject<'_>,
     findings: &mut Findings,
 ) -> Result<()> {
-    if console.handle().tables().newest().sql_settings().profile != SqlProfile::Innodb {
-        findings.add(
-            Level::Warning,
-            "sql_profile is not \"innodb\", so locking and JSON text differ from the source's; run \
-             `twofold config set sql_profile innodb` before the import",
-        );
+    if !console.handle().tables().newest().sql_settings().has_mysql_rules() {
+        let text =
+            "locking and JSON text would differ from the source's; run `twofold upgrade finalize` first";
+        findings.add(Level::Problem, text);
     }
     if subject.keeps_globals {
         return Ok(());

@@ -34,9 +34,9 @@ settings:
   idle_transaction_ms: 60000
   # When commits are acknowledged: disk (the default) or memory.
   # durability: disk
-  # For applications that were written for MySQL:
+  # The isolation level and lock waits of SQL: innodb (the default of new clusters) or twofold.
   # sql_profile: innodb
-  # These are the defaults. If they are given, they override sql_profile.
+  # If these are given, they override sql_profile.
   # lock_wait_timeout_ms: 5000
   # repeatable_read: serializable
 

@@ -48,6 +48,7 @@ use crate::{
     message::{Catalog, FailedBuild},
     replication::Replication,
     schema::Table,
+    sql_profile::SqlSettings,
 };
 
 /// Everything that the catalog holds about one table.
@@ -146,6 +147,7 @@ pub struct Header {
     pub closed: BTreeMap<TableId, Option<TableId>>,
     pub replication: Arc<Replication>,
     pub globals: Arc<Globals>,
+    pub sql: SqlSettings,
 }
 
 /// One version of the catalog.
@@ -249,6 +251,7 @@ impl Definitions {
             part.closed.extend(self.closed.get_key_value(&table.id));
         }
         (part.version, part.next_table, part.identity) = (self.version, self.next_table, self.identity);
+        part.sql = self.sql;
         part.globals = Arc::new(Globals { durability: self.globals.durability, ..Globals::default() });
         part
     }

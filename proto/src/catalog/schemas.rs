@@ -8,7 +8,6 @@ use crate::{
     ids::TableId,
     replication::Role,
     schema::{InvalidTable, Schema, Table},
-    sql_profile::SqlProfile,
     value::Value,
 };
 
@@ -30,7 +29,7 @@ impl Definitions {
         let mut affected: BTreeSet<TableId> = changed.iter().copied().collect();
         if self.replication != other.replication
             || self.sql_settings().is_read_only != other.sql_settings().is_read_only
-            || self.sql_settings().profile != other.sql_settings().profile
+            || self.sql_settings().has_mysql_rules() != other.sql_settings().has_mysql_rules()
             || self.link_targets() != other.link_targets()
             || self.way_backs() != other.way_backs()
         {
@@ -70,7 +69,7 @@ impl Definitions {
                     && self.is_link_target(crate::constraint::split_name(&table.name).0),
             )
             .with_way_back(self.way_backs().of_table(&table.name).is_some())
-            .with_normal_json(self.sql_settings().profile == SqlProfile::Innodb)
+            .with_normal_json(self.sql_settings().has_mysql_rules())
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))
     }

@@ -67,6 +67,7 @@ impl Definitions {
             closed: catalog.closed.clone(),
             replication: Arc::new(catalog.replication.clone()),
             globals: Arc::new(catalog.globals.clone()),
+            sql: catalog.sql,
         };
         let mut ids: Vec<TableId> = catalog.tables.iter().map(|table| table.id).collect();
         ids.sort_unstable();
@@ -79,7 +80,7 @@ impl Definitions {
 
     /// The stored form. This copies every definition.
     pub fn to_catalog(&self) -> Catalog {
-        let Header { version, next_table, identity, failed_builds, closed, replication, globals } =
+        let Header { version, next_table, identity, failed_builds, closed, replication, globals, sql } =
             self.header.clone();
         let mut catalog = Catalog {
             version,
@@ -89,6 +90,7 @@ impl Definitions {
             closed,
             replication: Arc::unwrap_or_clone(replication),
             globals: Arc::unwrap_or_clone(globals),
+            sql,
             views: self.views().iter().map(|view| (**view).clone()).collect(),
             programs: self.programs().iter().map(|program| (**program).clone()).collect(),
             ..Catalog::default()
@@ -109,7 +111,8 @@ impl Definitions {
         let header = encoded_len(&self.failed_builds)
             + encoded_len(&self.closed)
             + encoded_len(&*self.replication)
-            + encoded_len(&*self.globals);
+            + encoded_len(&*self.globals)
+            + encoded_len(&self.sql);
         FIXED_BYTES + header + self.table_bytes + self.views.bytes + self.programs.bytes
     }
 }

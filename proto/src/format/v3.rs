@@ -136,7 +136,7 @@ v3_structs! {
     };
     FailedBuild { table, index, error };
     Catalog { version, tables, next_table, failed_builds } later {
-        views, first_ids, parts, constraints, closed, programs, identity, replication, globals
+        views, first_ids, parts, constraints, closed, programs, identity, replication, globals, sql
     };
     // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
     SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };

@@ -10,6 +10,7 @@ use crate::{
     error::Error,
     ids::{IndexId, TableId, ViewNumber},
     schema::{Column, Index, Table},
+    sql_profile::SqlSettings,
     sql_view::SqlView,
 };
 
@@ -67,6 +68,10 @@ pub struct Catalog {
     #[cbor(n(13), default, encode_with = "Encode::encode", is_nil = "crate::globals::Globals::is_empty")]
     #[serde(skip)]
     pub globals: crate::globals::Globals,
+    /// `sql_profile` and `read_only`, from cluster version 25. Read them with [`SqlSettings::of`].
+    #[cbor(n(14), default, encode_with = "Encode::encode", is_nil = "SqlSettings::is_empty")]
+    #[serde(skip)]
+    pub sql: SqlSettings,
 }
 
 /// An index that could not be built, and was dropped.

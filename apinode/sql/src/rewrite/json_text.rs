@@ -1,4 +1,4 @@
-//! JSON columns under `sql_profile = "innodb"`.
+//! The normal form of JSON columns.
 //!
 //! A row holds the text that was written, which other protocols and earlier settings do not normalize. Wherever a statement
 //! reads such a column, its plan therefore has a conversion to MySQL's normal form. Strings are also converted before SQL stores

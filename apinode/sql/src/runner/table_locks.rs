@@ -247,7 +247,7 @@ impl Runner {
     /// LOCK TABLES. The session must hold no table locks.
     pub(super) async fn lock_tables(&mut self, wanted: &[TableLock]) -> Result<(), SqlError> {
         let wait = self.table_wait();
-        if self.session.has_innodb_profile() && wanted.iter().all(|lock| !lock.is_write) {
+        if self.session.has_mysql_rules() && wanted.iter().all(|lock| !lock.is_write) {
             let catalog = self.handle().tables();
             let shared = wanted.iter().filter(|lock| self.stored_name(&lock.name) == lock.name);
             let tables: Vec<&Schema> =
@@ -331,7 +331,7 @@ impl Runner {
     }
 
     fn barred_by_write_lock(&self) -> Barred {
-        if self.session.has_innodb_profile() { Barred::All } else { Barred::Writers }
+        if self.session.has_mysql_rules() { Barred::All } else { Barred::Writers }
     }
 
     /// A new transaction that has locked these tables.

@@ -1,6 +1,7 @@
 //! Mixed releases, and finalizing an upgrade.
 
 use raft::eraftpb::Entry;
+use twofold_proto::sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings};
 use twofold_proto::{
     Durability,
     collation::{Collation, Collator},
@@ -269,9 +270,32 @@ fn new_settings_wait_for_the_cluster_version() {
 }
 
 #[test]
-fn the_profile_of_a_file_waits_for_the_cluster_version() {
-    use twofold_proto::sql_profile::{SqlProfile, SqlSettings};
+fn an_upgraded_cluster_keeps_its_profile_and_gets_the_rules_of_mysql() {
+    for profile in [SqlProfile::Twofold, SqlProfile::Innodb] {
+        let (mut driver, config, _) = upgraded_from(ClusterVersion::V24);
+        driver.file_sql =
+            SqlSettings { profile, is_explicit: profile == SqlProfile::Innodb, ..SqlSettings::default() };
+        (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
+        driver.run(4000);
+        let leader = driver.leader().unwrap();
+        assert_eq!(driver.node(leader).sql_settings().has_mysql_rules(), profile == SqlProfile::Innodb);
+        assert_eq!(driver.node(leader).versions().changes.is_empty(), profile == SqlProfile::Innodb);
 
+        assert_eq!(finalize(&mut driver), Ok(NEW));
+        driver.file_sql = SqlSettings::default();
+        (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
+        driver.run(4000);
+        for node in [1, 2, 3].map(|id| driver.node(id)) {
+            let sql = node.sql_settings();
+            assert_eq!((sql.profile, sql.has_mysql_rules()), (profile, true));
+            assert!(node.register().definitions().table(SQL_SETTINGS_TABLE).is_none());
+            assert!(node.versions().changes.is_empty());
+        }
+    }
+}
+
+#[test]
+fn the_profile_of_a_file_waits_for_the_cluster_version() {
     let (mut driver, config, _) = upgraded_from(ClusterVersion::V13);
     let profiles = |driver: &Driver| [1, 2, 3].map(|id| driver.node(id).sql_settings().profile);
     driver.file_sql =

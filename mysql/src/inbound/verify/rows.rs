@@ -12,7 +12,6 @@ use std::{
 
 use futures_util::future::{Either, select as race, try_join_all};
 use twofold_binlog::table::{literal, qualified};
-use twofold_proto::sql_profile::SqlProfile;
 use twofold_sql::{bind::TableName, parse::text::quoted};
 
 use super::{Verified, Writer, snapshots::Pair};
@@ -297,7 +296,7 @@ pub(super) async fn compare(
     writer: Writer,
     verified: &mut Verified,
 ) -> Result<()> {
-    let is_normal = console.handle().tables().newest().sql_settings().profile == SqlProfile::Innodb;
+    let is_normal = console.handle().tables().newest().sql_settings().has_mysql_rules();
     let dialects = Dialects {
         is_mariadb: pairs[0].source.is_mariadb,
         has_raw_json: writer == Writer::Cluster && !is_normal,

@@ -20,7 +20,6 @@ use twofold_proto::{
     replication::COUNTERS_TABLE,
     row::RowRef,
     schema::Table,
-    sql_profile::SqlProfile,
     value::Value,
     way_back::WayBacks,
 };
@@ -105,7 +104,7 @@ impl Tables {
         if !self.logged.contains_key(&table)
             && let Some(entry) = self.entry(table)
         {
-            let has_normal_json = self.handle.tables().newest().sql_settings().profile == SqlProfile::Innodb;
+            let has_normal_json = self.handle.tables().newest().sql_settings().has_mysql_rules();
             let way_back = self.way_backs.of_table(&entry.name);
             let logged =
                 Logged::new(&entry, has_foreign_keys(&entry, &self.parents), way_back, has_normal_json)?;

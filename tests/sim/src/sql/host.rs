@@ -167,7 +167,8 @@ impl Port {
         let version =
             CatalogVersion { begun: client.view().number.begun(), number: client.catalog().version };
         if version > self.tables.borrow().version {
-            let mut settings = SqlSettings::default();
+            let initial_profile = client.catalog().sql.initial_profile;
+            let mut settings = SqlSettings { initial_profile, ..SqlSettings::default() };
             if self.shared.has_innodb_profile {
                 // MySQL's lock timeouts would outlast a run.
                 (settings.profile, settings.has_lock_wait_timeout) = (SqlProfile::Innodb, true);

@@ -125,7 +125,7 @@ impl Cluster {
         let present =
             self.world.processes()[API[0]].client_machine().expect("it runs").catalog().as_ref().clone();
         let (first, mut wanted) = (self.requests, present.clone());
-        SqlSettings { is_read_only, ..SqlSettings::default() }.store(&mut wanted);
+        SqlSettings { is_read_only, ..SqlSettings::of(&present) }.store(&mut wanted);
         let patch = CatalogChange::Patch(CatalogDelta::between(&present, &wanted).to_bytes());
         self.submit(API[0], Request::Change(patch));
         assert!(self.run(RECOVERY, first, 1));

@@ -215,7 +215,7 @@ impl Binder<'_> {
                 _ => continue,
             });
         }
-        Ok(if session.has_innodb_profile() { with_normal_columns(bound) } else { bound })
+        Ok(if session.has_mysql_rules() { with_normal_columns(bound) } else { bound })
     }
 
     /// `DEFAULT(column)`.

@@ -145,8 +145,7 @@ impl Binder<'_> {
         if is_elsewhere {
             shown = format!("{}.{shown}", quoted(&name.database));
         }
-        // Without the profile, the statement keeps its released text.
-        if self.session.has_innodb_profile()
+        if self.session.has_mysql_rules()
             && let Some((query, lists_columns)) = self.trusting_definers(|| {
                 self.canonical_query(name, view, Style::Statement(self.session.database.as_deref()))
             })

@@ -94,7 +94,7 @@ impl Runner {
         };
         match self.bind_lending(parsed, values, None).await {
             // Unlike in MySQL, a view stays readable for users who could run its query themselves.
-            Err(error) if is_denied(&error) && !self.session.has_innodb_profile() => {
+            Err(error) if is_denied(&error) && !self.session.has_mysql_rules() => {
                 let own = self.session.identity.grants.clone();
                 let bound = self.bind_lending(parsed, values, Some(&own)).await;
                 bound.map_err(|later| if is_denied(&later) { error } else { later })

@@ -266,7 +266,7 @@ impl Runner {
     /// Whether the subqueries of SET, DO, IF and the like take shared locks. In InnoDB they do, except that a function or trigger
     /// reads as its statement does.
     pub(crate) fn evaluates_with_locks(&self) -> bool {
-        self.session.has_innodb_profile()
+        self.session.has_mysql_rules()
             && !(self.programs.frozen_now.is_some() && self.programs.is_caller_unlocked)
     }
 

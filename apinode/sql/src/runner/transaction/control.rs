@@ -99,7 +99,7 @@ impl Runner {
                 let savepoint = open.take_savepoint(name, false)?;
                 open.undo(&self.handle, savepoint.position).await?;
                 // The statement that has called a function or trigger still needs its tables.
-                if self.session.has_innodb_profile() && self.programs.frozen_now.is_none() {
+                if self.session.has_mysql_rules() && self.programs.frozen_now.is_none() {
                     let encoder = Encoder { binding: self.metadata.binding, ..Encoder::default() };
                     Box::pin(open.release_after(&self.handle, savepoint, encoder)).await;
                 }
@@ -122,8 +122,8 @@ impl Runner {
 
     /// WITH CONSISTENT SNAPSHOT, for the transaction that has just begun.
     async fn begin_snapshot(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
-        let is_innodb = self.session.has_innodb_profile();
-        let applies = |open: &mut Open| match is_innodb {
+        let has_mysql_rules = self.session.has_mysql_rules();
+        let applies = |open: &mut Open| match has_mysql_rules {
             true => open.level == Isolation::RepeatableRead,
             false => open.read_only || open.level != Isolation::Serializable,
         };

@@ -238,7 +238,7 @@ impl Runner {
             && !matches!(**statement, Statement::Define(_));
         statement.origin().filter(|_| is_bound).map(|origin| Binding {
             catalog: origin.catalog,
-            waits_to_read: self.session.has_innodb_profile(),
+            waits_to_read: self.session.has_mysql_rules(),
             is_read_committed: match &self.transaction.open {
                 Some(open) => open.level.is_read_committed() && !open.reads_snapshot,
                 None => self.next_isolation().is_read_committed(),

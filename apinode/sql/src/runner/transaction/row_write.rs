@@ -264,7 +264,7 @@ impl Runner {
         self.began_after = self.handle.system_restart();
         self.metadata.binding = Some(Binding {
             catalog: self.version().number,
-            waits_to_read: self.session.has_innodb_profile(),
+            waits_to_read: self.session.has_mysql_rules(),
             is_read_committed: self.transaction.level().is_some_and(|level| level.is_read_committed()),
             ..Binding::default()
         });
