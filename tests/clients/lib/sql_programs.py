@@ -125,6 +125,12 @@ def test_programs_run_with_the_privileges_of_their_definer():
     refused = ["CALL peek()", "SELECT own()", "DROP PROCEDURE peek", "CREATE PROCEDURE p() DO 1", "DROP TRIGGER copy"]
     assert [number(lambda text=text: run(caller, text)) for text in refused] == [1370, 1370, 1370, 1044, 1142]
     assert run(caller, "SHOW PROCEDURE STATUS") == run(caller, "SHOW TRIGGERS") == ()
+    run(root, "CREATE PROCEDURE replaced() DO 1")
+    run(root, "GRANT EXECUTE ON PROCEDURE programs.replaced TO caller")
+    run(caller, "CALL replaced()")
+    run(root, "DROP PROCEDURE Replaced")
+    run(root, "CREATE PROCEDURE replaced() SELECT a FROM secret")
+    assert number(lambda: run(caller, "CALL replaced()")) == 1370
     run(root, "GRANT EXECUTE ON programs.* TO caller")
     assert results(caller, "CALL peek()")[0] == ((7, "maker@%"),)
     assert run(caller, "SHOW CREATE PROCEDURE peek")[0][2] is None

@@ -262,6 +262,45 @@ impl Runner {
         Ok(())
     }
 
+    /// Revokes every account's privileges on a routine, so that they do not apply to a later one of the same name.
+    pub(crate) async fn revoke_on_routine(&mut self, key: &ProgramKey) -> Result<(), Stop> {
+        let level = match key.kind {
+            ProgramKind::Procedure => Level::Procedure,
+            ProgramKind::Function => Level::Function,
+            _ => return Ok(()),
+        };
+        if self.handle().tables().table(TABLE).is_err() {
+            return Ok(());
+        }
+        let object = Object { level, database: key.database.clone(), name: key.name.clone() };
+        let mut ours = Runner::of_ours(self.thread.clone());
+        let mut holders = ours.all_users().await?;
+        holders.retain(|user| !user.grants.granted(&object).is_empty());
+        if holders.is_empty() {
+            return Ok(());
+        }
+        let entered = ours.enter();
+        let revoked = async {
+            for holder in &holders {
+                let Some(mut user) = ours.user(&holder.account).await? else { continue };
+                Arc::make_mut(&mut user.grants).set(&object, Privileges::default());
+                ours.put_user(&user).await?;
+            }
+            Ok::<(), Stop>(())
+        };
+        let revoked = revoked.await;
+        ours.leave(entered, revoked).await?;
+        self.handle().refresh_accounts().await;
+        self.handle().sleep(self.thread.node.account_propagation).await;
+        Ok(())
+    }
+
+    /// The stored accounts. The table must exist.
+    async fn all_users(&mut self) -> Result<Vec<User>, Stop> {
+        let rows = self.on_ours("SELECT * FROM mysql.user", &[]).await?;
+        Ok(rows.iter().filter_map(|row| User::from_row(&row[0].text(), row)).collect())
+    }
+
     /// Whether the user may read the table of accounts.
     pub(crate) fn reads_accounts(&self) -> bool {
         self.session.identity.grants.on_table(SYSTEM_DATABASE, "user").contains(Privilege::Select)
@@ -275,13 +314,12 @@ impl Runner {
             all.insert(Account::new(ROOT, LOCALHOST), Grants::everything());
         }
         if self.reads_accounts() && self.handle().tables().table(TABLE).is_ok() {
-            let mut ours = Runner::of_ours(self.thread.clone());
-            let rows = ours.on_ours("SELECT * FROM mysql.user", &[]).await.map_err(|stop| match stop {
-                Stop::Failed(error) => error,
-                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
-            })?;
-            let users = rows.iter().filter_map(|row| User::from_row(&row[0].text(), row));
-            all.extend(users.map(|user| (user.account, user.grants)));
+            let users =
+                Runner::of_ours(self.thread.clone()).all_users().await.map_err(|stop| match stop {
+                    Stop::Failed(error) => error,
+                    Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
+                })?;
+            all.extend(users.into_iter().map(|user| (user.account, user.grants)));
         }
         let own = self.own_user();
         all.insert(own.account, own.grants);

@@ -491,7 +491,13 @@ impl Runner {
                 names.iter().for_each(|name| self.drop_temporary(name));
                 Ok(0)
             }
-            Define::Program(definition) => Ok(self.define_program(definition, context).await.map(|()| 0)?),
+            Define::Program(definition) => {
+                self.define_program(definition, context).await?;
+                if let crate::bind::ProgramDefinition::Drop { key, .. } = &**definition {
+                    Box::pin(self.revoke_on_routine(key)).await?;
+                }
+                Ok(0)
+            }
             Define::Alter(alteration) => self.alter(&alteration.decoded(), context).await,
             Define::AlterTable { name, changes } => {
                 Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
