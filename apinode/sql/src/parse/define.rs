@@ -55,6 +55,10 @@ const TEXT_OPTIONS: [(&str, &str); 8] = [
     ("DEFAULT COLLATE", "DEFAULT COLLATE"),
 ];
 
+/// An ordinary table in place of one of these would give other results.
+const ENGINES_WITHOUT_ROWS: [&str; 6] =
+    ["BLACKHOLE", "FEDERATED", "MERGE", "MRG_MyISAM", "SPIDER", "CONNECT"];
+
 impl Parser<'_> {
     /// `[IF NOT EXISTS] name [options]`
     pub(super) fn create_database(&mut self) -> Parse<Syntax> {
@@ -160,7 +164,13 @@ impl Parser<'_> {
             SqlOption::Comment(comment(self.string()?))
         } else if self.take("ENGINE") {
             self.take("=");
-            let (key, name) = (Ident::new("ENGINE"), Some(Ident::new(self.name_or_string()?)));
+            let name = self.name_or_string()?;
+            if ENGINES_WITHOUT_ROWS.iter().any(|engine| engine.eq_ignore_ascii_case(&name)) {
+                return Err(SqlError::not_supported(format_args!(
+                    "ENGINE={name}, which stores no rows of its own"
+                )));
+            }
+            let (key, name) = (Ident::new("ENGINE"), Some(Ident::new(name)));
             SqlOption::NamedParenthesizedList(ast::NamedParenthesizedList {
                 key,
                 name,
