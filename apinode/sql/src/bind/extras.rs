@@ -4,6 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use twofold_proto::{
     collation::Collator,
+    constraint::Check,
     error::{Error, ErrorCode},
     ids::TableId,
 };
@@ -52,6 +53,8 @@ pub(crate) struct RowChecks {
     /// The view that it writes through, and the condition of its WITH CHECK OPTION.
     pub view: Option<(TableName, Expr)>,
     pub partitions: Vec<PartitionCheck>,
+    /// The CHECK constraints that read a TIMESTAMP outside UTC, and the conditions under which they are violated.
+    pub local: Vec<(TableId, Check, Expr)>,
 }
 
 /// A condition that the logical partitions of a table put on its new rows.
@@ -82,7 +85,7 @@ pub(crate) fn purge_in_progress() -> SqlError {
 }
 
 impl RowChecks {
-    /// Error 1369 if the view would not show this row, and 1526 if it has no partition.
+    /// Error 1369 if the view would not show this row, 3819 if it violates a CHECK constraint, and 1526 if it has no partition.
     pub fn violation(
         &self,
         table: TableId,
@@ -96,6 +99,11 @@ impl RowChecks {
                 codes::CHECK_OPTION_FAILED,
                 format!("CHECK OPTION failed '{view}'"),
             )));
+        }
+        for (_, check, violation) in self.local.iter().filter(|(own, ..)| *own == table) {
+            if violation.holds(row, context)? {
+                return Ok(Some(check.violation().into()));
+            }
         }
         for check in self.partitions.iter().filter(|check| check.table == table) {
             if !check.condition.holds(row, context)? {

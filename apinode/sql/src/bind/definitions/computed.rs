@@ -118,6 +118,7 @@ impl Binder<'_> {
         wants_default: impl Fn(usize) -> bool,
     ) -> Result<(), SqlError> {
         self.check_coverage(table)?;
+        self.check_in_local_time(table)?;
         table.computed = self.computed_columns(table, wants_default)?;
         table.time_zone = self.session.time_zone().clone();
         Ok(())

@@ -1,12 +1,18 @@
-//! Generated columns that depend on the time zone.
+//! Generated columns and CHECK constraints that depend on the time zone.
 //!
 //! A STORED column is computed in its writer's zone. A VIRTUAL one is kept in UTC, for indexes, partitions and other protocols,
 //! and a reader in another zone computes it again.
 
+use std::rc::Rc;
+
+use twofold_expr::program::RowCheck;
+use twofold_proto::constraint::CheckState;
+
 use crate::{
-    bind::{Binder, table::rows, tree::BoundTable},
+    bind::{Binder, expressions::names::Names, queries::from::From, table::rows, tree::BoundTable},
     error::SqlError,
-    expression::tree::Expr,
+    expression::{Unary, tree::Expr},
+    parse::parse_expression,
     rewrite::{
         conditions::contains,
         local_time::{localized, parses_dates},
@@ -50,6 +56,36 @@ impl Binder<'_> {
                 || expr != self.column_expression(table, at, &TimeZone::fixed(3600))?;
         }
         Ok(is_zoned)
+    }
+
+    /// Makes the statement refuse the rows that violate a CHECK constraint in the session's zone. Data nodes test them in UTC.
+    pub(super) fn check_in_local_time(&self, table: &BoundTable) -> Result<(), SqlError> {
+        let zone = self.session.time_zone();
+        if zone.is_utc() || self.session.is_replica {
+            return Ok(());
+        }
+        let is_zoned = |at: u16| {
+            matches!(table.sql_type(at.into()), SqlType::Timestamp(_))
+                || table.local_column(at.into()).is_some()
+        };
+        let checks = table.schema.constraints().declared.checks.iter();
+        for check in checks.filter(|check| check.state != CheckState::NotEnforced) {
+            if RowCheck::columns(&check.program).into_iter().any(is_zoned) {
+                let (session, (parsed, condition)) =
+                    (self.session.with_defaults_in(zone), parse_expression(&check.text)?);
+                let from = From::of_table(BoundTable::new(table.name.clone(), None, table.schema.clone()));
+                let condition = Binder::new(&|_| None, &session, 0, &parsed)
+                    .condition(&condition, &Names::of(&from, "check constraint"))?;
+                let violation = Expr::Unary(Unary::IsFalse, Box::new(table.as_seen(&condition, zone)));
+                let mut extras = self.extras.borrow_mut();
+                Rc::make_mut(extras.row_checks.get_or_insert_default()).local.push((
+                    table.schema.id,
+                    check.clone(),
+                    violation,
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// See [`BoundTable::local_columns`].
