@@ -399,6 +399,11 @@ impl Cluster {
         self.shared.threads.iter().all(|thread| *thread.handle.serving().borrow())
     }
 
+    /// The values of SQL's SET GLOBAL. A restricted client sees only the durability and the time zone.
+    pub fn globals(&self) -> Arc<twofold_proto::globals::Globals> {
+        self.shared.tables.newest().definitions().globals.clone()
+    }
+
     /// The names of the tables.
     pub fn tables(&self) -> Vec<String> {
         self.shared.tables.newest().names().map(String::from).collect()

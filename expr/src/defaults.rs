@@ -7,6 +7,7 @@ use twofold_proto::{
 
 use crate::{
     temporal,
+    time_zone::TimeZone,
     types::{Declared, SqlType},
 };
 
@@ -46,6 +47,11 @@ impl<'c> Omitted<'c> {
             Omitted::Missing
         }
     }
+}
+
+/// The instant `now` as a column of this type holds it: a TIMESTAMP in UTC, and a DATETIME in the session's time zone.
+pub fn clock_for(sql_type: SqlType, now: i64, zone: &TimeZone) -> i64 {
+    if matches!(sql_type, SqlType::DateTime(_)) { zone.local(now) } else { now }
 }
 
 /// The time `now`, in microseconds, truncated to a column's precision.

@@ -42,6 +42,11 @@ impl TimeZone {
         rules.iana_name().is_some().then_some(TimeZone { offset: 0, rules: Some(rules) })
     }
 
+    /// The zone of SET GLOBAL.
+    pub fn global(globals: &twofold_proto::globals::Globals) -> TimeZone {
+        globals.time_zone().and_then(TimeZone::parse).unwrap_or_default()
+    }
+
     /// Whether local times are instants.
     #[inline]
     pub fn is_utc(&self) -> bool {

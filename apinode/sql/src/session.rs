@@ -652,6 +652,19 @@ impl Session {
         Ok(())
     }
 
+    /// Like SET time_zone, for a session that no client controls.
+    pub(crate) fn use_time_zone(&mut self, zone: &TimeZone) {
+        if self.time_zone != *zone {
+            // Every zone has a name or offset that SET accepts.
+            _ = self.set("time_zone", Some(&Datum::Text(zone.to_string())), &Context::default());
+        }
+    }
+
+    /// Whether the client is a dump program or `twofold export`. Those set both of these variables, and applications do not.
+    pub(crate) fn is_dumping(&self) -> bool {
+        self.sql_mode == SqlMode::NONE && self.variables.contains_key("sql_quote_show_create")
+    }
+
     /// Checks for some privilege on a database or on an object in it.
     ///
     /// # Errors

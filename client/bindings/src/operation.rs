@@ -8,9 +8,10 @@ use std::{
 use smallvec::SmallVec;
 use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef, assemble};
 use twofold_expr::{
-    defaults::{Omitted, current_time, updated_columns},
+    defaults::{Omitted, clock_for, current_time, updated_columns},
     expression::{Binary, tree::Expr, typing::datum_type},
     program::RowExpressions,
+    time_zone::TimeZone,
     types::{Computed, Declared, SqlType},
     value::Datum,
 };
@@ -267,7 +268,7 @@ fn new_row<'t>(table: &'t Table, terms: &[Term<'t>]) -> Result<Vec<(&'t str, Val
             );
         }
         let value = match Omitted::of(&column.stored, &column.declared) {
-            Omitted::CurrentTime => current_time(now, sql_type),
+            Omitted::CurrentTime => time_for(table, sql_type, now)?,
             Omitted::Constant(value) if column.stored.default.is_some() => value,
             Omitted::FirstMember(member) => member.into(),
             // The Rust client supplies NULL, or refuses the row.
@@ -283,10 +284,16 @@ fn touch(mut operation: Operation, table: &Table, terms: &[Term<'_>]) -> Result<
     let (columns, mut now) = (table.all.iter().map(|column| &column.declared), None);
     let is_assigned = |at| terms.iter().any(|term| term.assigns(table, at));
     for (at, sql_type) in updated_columns(columns, &table.stored.schema().primary_key, is_assigned) {
-        let value = current_time(*now.get_or_insert_with(wall_clock), sql_type);
+        let value = time_for(table, sql_type, *now.get_or_insert_with(wall_clock))?;
         operation = operation.set_on_update(at, value, table.connection.live()?.cluster.version());
     }
     Ok(operation)
+}
+
+/// The value of CURRENT_TIMESTAMP for a column of this type.
+fn time_for(table: &Table, sql_type: SqlType, now: i64) -> Result<ValueRef<'static>> {
+    let zone = TimeZone::global(&table.connection.live()?.cluster.globals());
+    Ok(current_time(clock_for(sql_type, now, &zone), sql_type))
 }
 
 /// Microseconds since 1970.

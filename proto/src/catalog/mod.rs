@@ -242,7 +242,7 @@ impl Definitions {
         other.tables.diff(&self.tables).map(id).copied().collect()
     }
 
-    /// The same version with only the chosen tables, and without views, stored programs, SQL's variables and the state of replication.
+    /// The same version with only the chosen tables, and without views, stored programs, most of SQL's variables and the state of replication.
     pub(crate) fn with_only(&self, is_chosen: impl Fn(&CatalogTable) -> bool) -> Definitions {
         let mut part = Definitions::default();
         for table in self.tables.values().filter(|table| is_chosen(table)) {
@@ -252,7 +252,7 @@ impl Definitions {
         }
         (part.version, part.next_table, part.identity) = (self.version, self.next_table, self.identity);
         part.sql = self.sql;
-        part.globals = Arc::new(Globals { durability: self.globals.durability, ..Globals::default() });
+        part.globals = Arc::new(self.globals.for_row_operations());
         part
     }
 

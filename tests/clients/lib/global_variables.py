@@ -35,6 +35,11 @@ def error_of(sql, statement):
     return suite.raises(pymysql.MySQLError, lambda: sql(statement)).args[0]
 
 
+def post(path, **body):
+    url = f"http://127.0.0.1:{ports('http_port', 'api')[1]}/v1/{path}"
+    return json.load(urlopen(Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})))["results"]
+
+
 @contextmanager
 def changed(assignments=f"GLOBAL {SET_ALL}"):
     connect(FIRST)(f"SET {assignments}")
@@ -53,9 +58,7 @@ def test_new_sessions_of_every_protocol_begin_with_the_global_values():
         assert earlier("SHOW GLOBAL VARIABLES LIKE 'time_zone'") == [("time_zone", "+09:00")]
         assert sql("SELECT CAST(FROM_UNIXTIME(0) AS CHAR), GROUP_CONCAT('abcdef')") == [("1970-01-01 09:00:00", "abcd")]
         assert twofold("sql", "-e", "SELECT @@time_zone").split()[-1] == "+09:00"
-        url = f"http://127.0.0.1:{ports('http_port', 'api')[1]}/v1/sql"
-        reply = urlopen(Request(url, json.dumps({"sql": SELECT}).encode(), {"Content-Type": "application/json"}))
-        assert json.load(reply)["results"][0]["rows"] == [list(VALUES.values())]
+        assert post("sql", sql=SELECT)[0]["rows"] == [list(VALUES.values())]
         earlier("SET " + ", ".join(f"{name} = DEFAULT" for name in VALUES))
         assert earlier(SELECT) == CHANGED
     assert connect(SECOND)(SELECT) == DEFAULTS
@@ -110,14 +113,48 @@ def test_the_global_durability_is_the_cluster_setting():
     twofold("config", "unset", "durability")
 
 
-def test_row_operations_and_exports_stay_in_utc():
+def test_row_operations_have_timestamps_in_utc_and_the_clock_of_the_global_zone():
     sql, file = connect(FIRST), DIRECTORY / "times.csv"
+    clocks = "made DATETIME DEFAULT NOW(), changed DATETIME ON UPDATE NOW(), day DATETIME DEFAULT (NOW() + INTERVAL 1 DAY)"
+    sql(f"CREATE TABLE clocks (id INT PRIMARY KEY, v INT, {clocks})")
     sql("CREATE TABLE times (id INT PRIMARY KEY, at TIMESTAMP NULL, note TEXT)")
     sql("CREATE TRIGGER noted BEFORE INSERT ON times FOR EACH ROW SET NEW.note = NEW.at")
-    with changed():
-        twofold("set", "times", "id=1", "at=2024-01-01 00:00:00")
+    # The last two are both 01:30 in New York.
+    instants = ["2024-01-01 05:00:00", "2024-11-03 05:30:00", "2024-11-03 06:30:00"]
+    with changed("GLOBAL time_zone = 'America/New_York'"):
+        for key, instant in enumerate(instants):
+            twofold("set", "times", f"id={key}", f"at={instant}")
         twofold("export", "times", file)
-    assert file.read_text(encoding="utf-8-sig").splitlines()[1] == "1,2024-01-01 00:00:00,2024-01-01 00:00:00"
+        post("transaction", operations=[{"op": "insert", "table": "clocks", "row": {"id": 1}}])
+        post("transaction", operations=[{"op": "update", "table": "clocks", "key": 1, "set": {"v": 1}}])
+        ages = ", ".join(f"TIMESTAMPDIFF(HOUR, {at}, NOW())" for at in ["made", "changed", "day - INTERVAL 1 DAY"])
+        assert connect(SECOND)(f"SELECT {ages} FROM clocks") == [(0, 0, 0)]
+    local = ["2024-01-01 00:00:00", "2024-11-03 01:30:00", "2024-11-03 01:30:00"]
+    expected = [f"{key},{instants[key]},{local[key]}" for key in range(3)]
+    assert file.read_text(encoding="utf-8-sig").splitlines()[1:] == expected
+
+
+def test_a_ttl_reads_its_column_in_the_global_zone():
+    with changed("GLOBAL time_zone = '-08:00'"):
+        sql = connect(SECOND)
+        for sql_type in "DATETIME", "TIMESTAMP":
+            sql(f"CREATE TABLE `{sql_type}` (id INT PRIMARY KEY, at {sql_type} NOT NULL, KEY (at))")
+            sql(f"INSERT INTO `{sql_type}` VALUES (1, NOW() - INTERVAL 50 MINUTE), (2, NOW() - INTERVAL 70 MINUTE)")
+            sql(f"ALTER TABLE `{sql_type}` TTL = at + INTERVAL 1 HOUR")
+        ids = "SELECT id FROM `DATETIME` UNION ALL SELECT id FROM `TIMESTAMP`"
+        until(lambda: (2,) not in sql(ids))
+        assert sql(ids) == [(1,), (1,)]
+
+
+def test_a_check_constraint_holds_in_the_zone_of_the_session():
+    sql = connect(FIRST)
+    sql("CREATE TABLE shifts (at TIMESTAMP NULL, CHECK (HOUR(at) < 12))")
+    sql("SET time_zone = '+09:00'")
+    assert error_of(sql, "INSERT INTO shifts VALUES ('2024-01-01 15:00:00')") == 3819
+    sql("INSERT INTO shifts VALUES ('2024-01-01 10:00:00'), (NULL)")
+    assert error_of(sql, "UPDATE shifts SET at = at + INTERVAL 5 HOUR") == 3819
+    sql("INSERT IGNORE INTO shifts VALUES ('2024-01-01 15:00:00')")
+    assert sql("SELECT HOUR(at) FROM shifts ORDER BY 1") == [(None,), (10,)]
 
 
 def test_they_survive_a_restart_and_come_with_a_full_restore():

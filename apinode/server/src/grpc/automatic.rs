@@ -5,12 +5,15 @@ use std::{collections::BTreeMap, mem::take, sync::Arc};
 use twofold_apinode::sql::{
     bind::RowDefaults,
     session::{Identity, Session},
+    time_zone::TimeZone,
 };
-use twofold_client::assemble::{self, Assembly};
+use twofold_client::{
+    assemble::{self, Assembly},
+    handle::Handle,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::holds,
-    format::ClusterVersion,
     ids::TableId,
     operation::{Columns, Operation, OperationKind, Refusal},
     schema::Schema,
@@ -28,7 +31,7 @@ use crate::sql::host;
 /// One pass over the operations of a request. It is repeated if it finds that ids must be reserved; see [`Ids`].
 pub(crate) struct Automatic<'a> {
     identity: &'a Identity,
-    version: ClusterVersion,
+    handle: &'a Handle,
     ids: &'a mut Ids,
     /// The index of the current operation.
     operation: usize,
@@ -53,10 +56,10 @@ pub(super) fn applies(table: &Resolved<'_>, given: &request::Operation<'_>) -> b
 }
 
 impl<'a> Automatic<'a> {
-    pub(super) fn new(identity: &'a Identity, version: ClusterVersion, ids: &'a mut Ids) -> Automatic<'a> {
+    pub(super) fn new(identity: &'a Identity, handle: &'a Handle, ids: &'a mut Ids) -> Automatic<'a> {
         ids.begin_pass();
         let (supplied, tables) = Default::default();
-        Automatic { identity, version, ids, operation: 0, supplied, now: None, session: None, tables }
+        Automatic { identity, handle, ids, operation: 0, supplied, now: None, session: None, tables }
     }
 
     /// Assembles the operation with this index. An invalid one leaves the counters alone.
@@ -72,7 +75,8 @@ impl<'a> Automatic<'a> {
 
     fn prepare(&mut self, schema: &Arc<Schema>) {
         let now = *self.now.get_or_insert_with(host::now);
-        self.tables.entry(schema.id).or_insert_with(|| RowDefaults::new(schema, now));
+        let zone = || TimeZone::global(&self.handle.tables().newest().definitions().globals);
+        self.tables.entry(schema.id).or_insert_with(|| RowDefaults::new(schema, now, zone()));
     }
 
     /// Like [`Assembly::of_row`]. NULL for an AUTO_INCREMENT column asks for the next id.
@@ -107,7 +111,7 @@ impl<'a> Automatic<'a> {
         self.supplied = (0..values.len() as u16).filter(is_returned).collect();
         let session = self.session.get_or_insert_with(|| {
             let mut session = Box::new(Session::new(0, self.identity.clone()));
-            session.cluster_version = self.version;
+            session.cluster_version = self.handle.cluster_version();
             session
         });
         let omitted = defaults.omitted(&values, session, &host::Process).map_err(|error| {
@@ -153,7 +157,7 @@ impl<'a> Automatic<'a> {
             given.assignments().filter_map(|field| schema.column_index(field.name)).collect();
         if !assigned.is_empty() {
             for (column, now) in defaults.on_update(&assigned) {
-                operation.set_on_update(column, now, self.version);
+                operation.set_on_update(column, now, self.handle.cluster_version());
             }
         }
         // A generated id never replaces or changes an existing row.

@@ -80,11 +80,10 @@ impl Assemble for pb::Operation {
 pub(super) fn assemblies<'a>(
     operations: impl ExactSizeIterator<Item = &'a (impl Assemble + 'a)>,
     tables: &'a Permitted<'_>,
-    handle: &Handle,
+    handle: &'a Handle,
     ids: &'a mut Ids,
 ) -> impl ExactSizeIterator<Item = Result<Draft, Error>> {
-    let (now, mut automatic) =
-        (handle.cluster_time(), Automatic::new(tables.identity, handle.cluster_version(), ids));
+    let (now, mut automatic) = (handle.cluster_time(), Automatic::new(tables.identity, handle, ids));
     let mut tables = Resolver::new(tables);
     operations.enumerate().map(move |(index, given)| {
         automatic.operation(index, |automatic| given.assemble(&mut tables, now, automatic))

@@ -1,7 +1,7 @@
 //! The table option `TTL = column + INTERVAL count unit`.
 
 use super::{Parse, Parser, scanner::Scanner, text::quoted};
-use crate::{error::SqlError, sql_mode::SqlMode};
+use crate::{error::SqlError, sql_mode::SqlMode, time_zone::TimeZone};
 
 const UNITS: [&str; 8] = ["SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "QUARTER", "YEAR"];
 
@@ -19,9 +19,22 @@ impl Expiry {
         Parser::new(Scanner::of(text), SqlMode::default()).expiry()
     }
 
-    /// Holds for expired rows, in a form that an index on the column can serve. The cutoff is whole seconds.
-    pub fn condition(&self) -> String {
-        format!("{} <= UTC_TIMESTAMP() - INTERVAL {} {}", quoted(&self.column), self.count, self.unit)
+    /// Holds for expired rows in a session with this time zone, in a form that an index on the column can serve. The cutoff is
+    /// whole seconds.
+    pub fn condition(&self, zone: &TimeZone, is_timestamp: bool) -> String {
+        let (column, cutoff) =
+            (quoted(&self.column), format!("UTC_TIMESTAMP() - INTERVAL {} {}", self.count, self.unit));
+        if zone.is_utc() {
+            return format!("{column} <= {cutoff}");
+        }
+        let local = format!("{column} <= CONVERT_TZ({cutoff}, '+00:00', '{zone}')");
+        match is_timestamp {
+            // A change of the clocks repeats local times.
+            true => format!(
+                "{local} AND UNIX_TIMESTAMP({column}) <= TIMESTAMPDIFF(SECOND, '1970-01-01', {cutoff})"
+            ),
+            false => local,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use twofold_proto::{
 };
 
 use super::{Runner, ddl::define::changed, read_only::is_read_only_setting};
-use crate::{bind::tree::Setting, error::SqlError, expression::Context, value::Datum};
+use crate::{bind::tree::Setting, error::SqlError, expression::Context, time_zone::TimeZone, value::Datum};
 
 const GLOBAL: &str = "global.";
 
@@ -21,6 +21,10 @@ impl Runner {
     pub async fn start_with_globals(&mut self) {
         self.update_settings(self.handle().now()).await;
         self.session.start_with(self.handle().tables().definitions().globals.clone());
+    }
+
+    pub(super) fn global_zone(&self) -> TimeZone {
+        TimeZone::global(&self.handle().tables().definitions().globals)
     }
 
     /// Applies the global settings among these.

@@ -1,7 +1,7 @@
 //! Rows: from what the cluster answers, and as it keeps them.
 
 #[doc(inline)]
-pub use twofold_expr::defaults::current_time;
+pub use twofold_expr::defaults::{clock_for, current_time};
 use twofold_expr::{defaults::Omitted, expression::json::normal_column};
 use twofold_proto::{
     catalog::ColumnDef,
@@ -85,11 +85,6 @@ pub(crate) fn limit_value(value: &Datum) -> Result<u64, SqlError> {
         Datum::Text(_) | Datum::Binary(_) => value.text().trim().parse().map_err(|_| wrong()),
         number => u64::try_from(number.to_i128().ok_or_else(wrong)?).map_err(negative),
     }
-}
-
-/// The instant `now` as a column of this type holds it: a TIMESTAMP in UTC, and a DATETIME in the session's time zone.
-pub fn clock_for(sql_type: SqlType, now: i64, zone: &TimeZone) -> i64 {
-    if matches!(sql_type, SqlType::DateTime(_)) { zone.local(now) } else { now }
 }
 
 /// A column's default; `None` if it comes from a counter or an expression.

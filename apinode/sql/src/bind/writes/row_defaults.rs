@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_expr::defaults::{Omitted, current_time, updated_columns};
+use twofold_expr::defaults::{Omitted, clock_for, current_time, updated_columns};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
     schema::Schema,
@@ -16,10 +16,11 @@ use crate::{
     expression::function::{Generators, Host},
     parse::parse,
     session::Session,
+    time_zone::TimeZone,
     types::Declared,
 };
 
-/// The values that SQL would supply for one table at one moment, in UTC.
+/// The values that SQL would supply for one table at one moment, in one time zone.
 #[derive(Debug)]
 pub struct RowDefaults {
     table: BoundTable,
@@ -44,11 +45,9 @@ impl RowDefaults {
     }
 
     /// `now` is in microseconds since 1970. The table must not have generated columns.
-    pub fn new(schema: &Arc<Schema>, now: i64) -> RowDefaults {
-        RowDefaults {
-            table: BoundTable::new(TableName::from_catalog(&schema.name), None, schema.clone()),
-            now,
-        }
+    pub fn new(schema: &Arc<Schema>, now: i64, time_zone: TimeZone) -> RowDefaults {
+        let table = BoundTable::new(TableName::from_catalog(&schema.name), None, schema.clone());
+        RowDefaults { table: BoundTable { time_zone, ..table }, now }
     }
 
     /// The declarations of the table's columns.
@@ -63,9 +62,10 @@ impl RowDefaults {
     pub fn omitted(
         &mut self,
         given: &[Option<ValueRef<'_>>],
-        session: &Session,
+        session: &mut Session,
         host: &dyn Host,
     ) -> Result<Vec<(usize, Value)>, SqlError> {
+        session.use_time_zone(&self.table.time_zone);
         let is_computed = |at: usize| given[at].is_none() && self.table.columns[at].computed.is_some();
         if self.table.computed.is_empty() && (0..given.len()).any(is_computed) {
             let parsed = parse("DO 0")?;
@@ -94,7 +94,10 @@ impl RowDefaults {
 
     /// The columns with ON UPDATE CURRENT_TIMESTAMP that follow an update of these, and their new values.
     pub fn on_update(&self, assigned: &[u16]) -> impl Iterator<Item = (u16, Value)> {
-        updated_columns(&self.table.columns, &self.table.schema.primary_key, |at| assigned.contains(&at))
-            .map(|(at, sql_type)| (at, current_time(self.now, sql_type)))
+        updated_columns(&self.table.columns, &self.table.schema.primary_key, |at| assigned.contains(&at)).map(
+            |(at, sql_type)| {
+                (at, current_time(clock_for(sql_type, self.now, &self.table.time_zone), sql_type))
+            },
+        )
     }
 }

@@ -8,6 +8,7 @@ use crate::{
     error::{Code, SqlError, codes},
     parse::expiry::Expiry,
     runner::{Outcome, Runner, Stop, ddl::partitions::qualified},
+    types::SqlType,
 };
 
 /// The rows of one transaction.
@@ -18,7 +19,14 @@ const SMALLER_MAY_HELP: [Code; 4] =
 
 impl Runner {
     pub(super) async fn delete_expired(&mut self, schema: &Schema, expiry: &str) -> Result<(), Stop> {
-        let (table, condition) = (TableName::from_catalog(&schema.name), Expiry::parse(expiry)?.condition());
+        let (table, expiry, zone) =
+            (TableName::from_catalog(&schema.name), Expiry::parse(expiry)?, self.global_zone());
+        let is_timestamp = schema.def().columns.iter().any(|column| {
+            column.name.eq_ignore_ascii_case(&expiry.column)
+                && matches!(SqlType::of(column), SqlType::Timestamp(_))
+        });
+        self.session.use_time_zone(&zone);
+        let condition = expiry.condition(&zone, is_timestamp);
         self.delete_in_batches("DELETE IGNORE", &table, &condition, &|| Ok(())).await
     }
 

@@ -25,6 +25,7 @@ use crate::{
     exec::{Route, backend::Backend},
     parse::text::quoted,
     runner::{Outcome, Output, Runner, Source, Stop, output::Collected},
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -86,21 +87,46 @@ fn replacement<'v>(table: &Schema, mut given: Values<'v>) -> Values<'v> {
     given
 }
 
+/// A parameter, and whether it is a TIMESTAMP in UTC.
+type Parameter = (Datum, bool);
+
+/// The zone in which a statement runs, and its parameters in that zone. That is `global`, unless the local time of a TIMESTAMP
+/// occurs twice there.
+fn in_zone(parameters: Vec<Parameter>, global: TimeZone) -> (TimeZone, Vec<Datum>) {
+    let repeated_offset = parameters.iter().find_map(|parameter| {
+        let &(Datum::DateTime(instant), true) = parameter else { return None };
+        let local = global.local(instant);
+        let (first, last) = global.instants(local);
+        (first != last).then_some(((local - instant) / 60_000_000 * 60) as i32)
+    });
+    let zone = repeated_offset.map_or(global, TimeZone::fixed);
+    let localized = parameters.into_iter().map(|parameter| match parameter {
+        (Datum::DateTime(instant), true) => Datum::DateTime(zone.local(instant)),
+        (other, _) => other,
+    });
+    let localized = localized.collect();
+    (zone, localized)
+}
+
 /// The INSERT, or for an `old` row the UPDATE or DELETE, and its parameters.
 fn statement_of(
     table: &Schema,
     kind: OperationKind,
     values: &Values<'_>,
     old: Option<&RowRef<'_>>,
-) -> Result<(String, Vec<Datum>), Malformed> {
+) -> Result<(String, Vec<Parameter>), Malformed> {
     let name = |at: u16| quoted(&table.column(at).name);
     let datum = |at: u16, value: ValueRef<'_>| {
-        Datum::from_column(value, table.column(at).column_type, SqlType::of(table.column(at)))
+        let sql_type = SqlType::of(table.column(at));
+        (
+            Datum::from_column(value, table.column(at).column_type, sql_type),
+            matches!(sql_type, SqlType::Timestamp(_)),
+        )
     };
     let TableName { database, table: own } = TableName::from_catalog(&table.name);
     let target = format!("{}.{}", quoted(&database), quoted(&own));
     let given = values.iter().filter_map(|(at, value)| Some(datum(*at, value.as_ref()?.borrowed())));
-    let mut parameters: Vec<Datum> = given.collect();
+    let mut parameters: Vec<Parameter> = given.collect();
     let mark = |value: &Option<ValueRef<'_>>| if value.is_some() { "?" } else { "DEFAULT" };
     let Some(old) = old else {
         let (names, marks): (Vec<_>, Vec<_>) =
@@ -207,6 +233,8 @@ impl Runner {
         if kind != OperationKind::Update || !values.is_empty() {
             let (text, parameters) =
                 statement_of(table, kind, &values, old.as_ref().map(|old| &old.row)).map_err(Error::from)?;
+            let (zone, parameters) = in_zone(parameters, self.global_zone());
+            self.session.use_time_zone(&zone);
             self.transaction.last_put = Some((table.id, new_key));
             let (mut rows, source) = (Collected::default(), Source::Text(&text));
             let outcome = Box::pin(self.statement(source, &parameters, &mut Output::new(&mut rows))).await;
