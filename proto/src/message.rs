@@ -307,6 +307,8 @@ kinds! {
     StatementDependencyOrd = 155;
     /// Data node to management nodes, after each `ReportOrd`: a bincode [`DiskRep`].
     DiskRep = 160;
+    /// The answer to [`Subject::ExpiringTables`], in bincode: the request's number and [`Report::expiring_tables`].
+    ExpiringTablesConf = 161;
 }
 
 /// Appends the bincode of a control message.

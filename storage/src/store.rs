@@ -26,6 +26,7 @@ use crate::{
 mod changes;
 mod cold;
 mod dirty;
+mod expiring;
 mod export;
 mod fetched;
 mod fragments;
@@ -57,8 +58,7 @@ pub struct Store {
     recency: recency::Recency,
     disk_tables: cold::DiskTables,
     fetched: fetched::Fetched,
-    /// Rows that expire.
-    expiring: u64,
+    expiring: expiring::ExpiringRows,
     /// Of dropped tables and partitions: freed bit by bit, so that nobody waits for it.
     doomed: Vec<Fragment>,
     doomed_rows: u64,
@@ -229,7 +229,7 @@ impl Store {
             recency: Default::default(),
             disk_tables: Default::default(),
             fetched: Default::default(),
-            expiring: 0,
+            expiring: Default::default(),
             doomed: Vec::new(),
             doomed_rows: 0,
             watch: Watch::default(),
@@ -467,14 +467,15 @@ impl Store {
             return;
         }
         let OfTable { fragment, units, writes, .. } = fragments.entry(table);
-        let (old, mut replaced) = (fragment.find(tag, key, &self.arena), None);
+        let (old, mut replaced, mut old_expiry) =
+            (fragment.find(tag, key, &self.arena), None, ClusterTime(0));
         if let Some(old) = old {
             let stored = self.arena.row(old);
             if compare_versions(stored.version(), version) != Ordering::Less {
                 return;
             }
             replaced = Some(stored.version().epoch);
-            self.expiring -= u64::from(stored.expiry().0 != 0);
+            old_expiry = stored.expiry();
             self.disk_tables.uncount(table, stored);
             let is_retained = self.versions.covers(table);
             #[cfg(feature = "mutations")]
@@ -484,6 +485,7 @@ impl Store {
             }
         }
         *writes += 1;
+        self.expiring.change(table, old_expiry, content.map_or(ClusterTime(0), |(expiry, _)| expiry));
         let bytes = content.map(|(_, body)| key.len() + body.len());
         self.dirty.note(Place { table, partition, tag }, (replaced, version.epoch), bytes, &self.arena);
         let row = content.map(|(expiry, body)| {
@@ -502,7 +504,6 @@ impl Store {
             }
             return;
         };
-        self.expiring += u64::from(row.expiry.0 != 0);
         if let Some(old) = old.filter(|&old| self.arena.overwrite(old, &row)) {
             self.recency.written(table, old, false, &mut self.arena);
             self.disk_tables.admit(table, old, &mut self.arena);
@@ -531,6 +532,7 @@ impl Store {
         self.indexes.drop_table(table);
         self.versions.drop_table(table);
         self.disk_tables.remove(table);
+        self.expiring.0.remove(&table);
         for partition in 0..self.partitions.len() {
             if let Some(of) = self.partitions[partition].remove(table) {
                 self.doom(of.fragment);
@@ -670,7 +672,6 @@ impl Store {
             }
             rows.iter().for_each(|row| prefetch::lines(self.arena.cell(*row)));
             for row in &rows {
-                self.expiring -= u64::from(self.arena.row(*row).expiry().0 != 0);
                 self.arena.free(*row);
             }
             self.doomed_rows -= rows.len() as u64;
@@ -821,7 +822,7 @@ impl Store {
         (others, wanted): (&mut u32, &mut u32),
     ) -> Found {
         let mut found = Found::default();
-        if self.expiring == 0 {
+        if !self.has_expiring_rows() {
             return found;
         }
         for (id, fragment) in self.tables_from(partition, table) {
@@ -848,7 +849,12 @@ impl Store {
     #[doc(hidden)]
     #[inline]
     pub fn has_expiring_rows(&self) -> bool {
-        self.expiring > 0
+        !self.expiring.0.is_empty()
+    }
+
+    /// The tables that have rows with an expiry time.
+    pub fn expiring_tables(&self) -> impl Iterator<Item = TableId> {
+        self.expiring.0.keys().copied()
     }
 
     /// Some rows of a table in a partition, from a tag on, and where to go on. Those of one tag come together, so there may be some more.
@@ -1079,11 +1085,11 @@ mod tests {
             assert_eq!(store.arena.rows(), 251 + left as u64);
         }
         store.free_doomed(1);
-        assert!(store.doomed.is_empty() && store.doomed_rows == 0 && store.expiring == 250);
+        assert!(store.doomed.is_empty() && store.doomed_rows == 0 && store.expiring.0.values().eq(&[250]));
         assert_eq!(store.rows(), 251);
         store.drop_table(TableId(2));
         store.free_doomed(1000);
-        assert_eq!((store.rows(), store.expiring, store.used_bytes()), (0, 0, 0));
+        assert_eq!((store.rows(), store.expiring_tables().count(), store.used_bytes()), (0, 0, 0));
     }
 
     #[test]

@@ -327,7 +327,10 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
 
 /// The columns of a table, as the view `COLUMNS` has them.
 pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
-    defined_column_rows(name, crate::row_expiry::described(schema.def()).as_ref().unwrap_or(schema.def()))
+    defined_column_rows(
+        name,
+        crate::row_expiry::described(schema.def(), false).as_ref().unwrap_or(schema.def()),
+    )
 }
 
 /// Like [`column_rows`], for a definition that need not be that of a valid table.

@@ -143,8 +143,8 @@ impl RedisSource {
 pub struct Decoding {
     pub(crate) relation: &'static Relation,
     pub(crate) pages: Arc<Schema>,
-    /// The key in the input's rows.
-    pub(crate) key: Expr,
+    /// The columns of the primary key in the input's rows. That of a Redis database has one.
+    pub(crate) key: Vec<Expr>,
     /// The columns to append. `resolve` removes those that nothing reads.
     pub(crate) fields: Vec<(ColumnId, Field)>,
 }

@@ -1,4 +1,4 @@
-//! The column through which dumps and exports carry the expiry times of Redis keys and memcached items.
+//! The column through which dumps and exports carry the expiry times of rows.
 //!
 //! No table stores it. It is listed as an invisible column, which makes dump programs name it in their SELECT and INSERT statements.
 
@@ -16,17 +16,18 @@ use crate::{
 /// Its values are Unix times in milliseconds, or NULL for a row that does not expire.
 pub const COLUMN: &str = "_expiry_ms";
 
-/// Whether queries of this table can select the column. An INSERT can set it in any table, so a dump loads under another name too.
-pub fn is_shown(table: &TableDef) -> bool {
-    (matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal) || table.name == "memcached")
-        && table.primary_key == [0]
-        && matches!(table.column(0u16).column_type, ColumnType::Binary { .. })
-        && table.column_index(COLUMN).is_none()
+/// Whether every session sees the column in this table: that of a Redis database or of memcached.
+///
+/// Only dumps see it in the others, because applications would take it for one of their own. An INSERT can set it in any table.
+pub fn is_always_shown(table: &TableDef) -> bool {
+    matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+        || table.name == "memcached" && matches!(table.column(0u16).column_type, ColumnType::Binary { .. })
 }
 
-/// The table as SHOW COLUMNS describes it, if that has the column.
-pub fn described(table: &TableDef) -> Option<TableDef> {
-    let mut table = is_shown(table).then(|| table.clone())?;
+/// The table as SHOW COLUMNS describes it, if that has the column. `is_dumped` is whether a dump asks, and some row expires.
+pub fn described(table: &TableDef, is_dumped: bool) -> Option<TableDef> {
+    let is_shown = (is_dumped || is_always_shown(table)) && table.column_index(COLUMN).is_none();
+    let mut table = is_shown.then(|| table.clone())?;
     table.columns.push(ColumnDef {
         nullable: true,
         is_invisible: true,

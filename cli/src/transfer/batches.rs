@@ -44,12 +44,26 @@ pub struct Batches<'r> {
     pub notes: Vec<String>,
 }
 
+const EXPIRY: &str = "_expiry_ms";
+
 impl<'r> Batches<'r> {
     /// Reads the start of a file for a table with these columns.
-    pub fn open(input: impl Read + 'r, format: &Format, columns: Vec<Column>) -> Result<Batches<'r>, String> {
+    pub fn open(
+        input: impl Read + 'r,
+        format: &Format,
+        mut columns: Vec<Column>,
+    ) -> Result<Batches<'r>, String> {
         let (mut input, mut start) =
             (decoded(input, format.encoding).map_err(|error| error.to_string())?, Vec::new());
         input.by_ref().take(START_BYTES).read_to_end(&mut start).map_err(|error| error.to_string())?;
+        // Any table takes the expiry times of an export, although it lists no such column.
+        let names_expiry = start
+            .split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_')
+            .any(|word| word == EXPIRY.as_bytes());
+        if names_expiry && columns.iter().all(|column| column.name != EXPIRY) {
+            let (name, kind) = (EXPIRY.to_owned(), Kind::of("bigint"));
+            columns.push(Column { name, kind, is_nullable: true, has_default: false, is_generated: false });
+        }
         let (mut notes, ignores_unknown) = (Vec::new(), format.ignore_unknown_columns);
         let (delimiter, targets, header) = if format.columns.is_empty() {
             let header = header::find(&start, format.delimiter, &columns)?;

@@ -22,6 +22,8 @@ pub enum Subject {
     Evictions,
     /// Its row cache and row files. Requires cluster version 13.
     DiskTables,
+    /// The tables that have rows with an expiry time. Requires cluster version 25.
+    ExpiringTables,
 }
 
 /// The question.
@@ -66,6 +68,9 @@ pub struct Report {
     /// The tables that have cold rows, in the same message.
     #[serde(skip)]
     pub cold_rows: Vec<(TableId, ColdRows)>,
+    /// The tables that have rows with an expiry time. They travel in a message of their own.
+    #[serde(skip)]
+    pub expiring_tables: Vec<TableId>,
 }
 
 impl Report {
@@ -78,6 +83,7 @@ impl Report {
         self.transactions.extend(more.transactions);
         self.evictions.extend(more.evictions);
         self.cold_rows.extend(more.cold_rows);
+        self.expiring_tables.extend(more.expiring_tables);
         self.disk_tables = self.disk_tables.or(more.disk_tables);
     }
 }

@@ -294,7 +294,7 @@ impl Store {
         }
         let row = NewRow { version, schema_version: stub.schema_version.into(), expiry, key, body: packed };
         let id = self.arena.store_stub(&row, address);
-        self.expiring += u64::from(expiry.0 != 0);
+        self.expiring.change(table, Default::default(), expiry);
         self.disk_tables.count(table, self.arena.row(id));
         for index in self.indexes.of_mut(table) {
             index.enter(id, partition, &mut self.arena);

@@ -41,7 +41,7 @@ impl Store {
                 let place = super::Place { table: *table, partition, tag };
                 self.indexes.update_terms(place, (Some(row), None), Epoch::default(), &mut self.arena);
                 self.indexes.leave(*table, Some(row), None, Epoch::default(), &mut self.arena);
-                self.expiring -= u64::from(self.arena.row(row).expiry().0 != 0);
+                self.expiring.change(*table, self.arena.row(row).expiry(), Default::default());
                 self.disk_tables.uncount(*table, self.arena.row(row));
                 *units = units.wrapping_sub(self.arena.units(row));
                 self.arena.free(row);

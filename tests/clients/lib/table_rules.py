@@ -5,11 +5,13 @@ import os
 import queue
 import re
 import struct
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from itertools import product
+from tempfile import TemporaryDirectory
 
 import pymysql
 import suite
@@ -326,6 +328,40 @@ def test_concurrent_writers_lose_no_update_and_no_audit_row():
             done.result()
     assert rows("guarded") == [(1, 100, 200)]
     assert sorted(new for *_, new in audit()) == list(range(101))
+
+
+def test_dumps_and_exports_keep_expiry_times():
+    sql("CREATE DATABASE leases")
+    columns = "doc JSON, kind ENUM('b', 'a'), at TIMESTAMP NULL, token_expiry_ms INT"
+    sql(f"CREATE TABLE leases.held ({columns}, name VARCHAR(9), n DECIMAL(5,2), PRIMARY KEY (n, name))")
+    sql("CREATE TABLE leases.plain (id INT PRIMARY KEY, token_expiry_ms INT)")
+    sql("INSERT INTO leases.plain VALUES (1, 2)")
+    sql("INSERT INTO leases.held VALUES ('[1]', 'a', '2024-01-02', 3, 'Ann', 1.5), (NULL, 'b', NULL, 4, 'Bob', 2)")
+    held, expiry = {"table": "leases.held", "key": ["1.50", "Ann"]}, 4_102_444_800_123
+    request("POST", "batch", {"operations": [held | {"op": "update", "expire_at_ms": expiry}]})
+
+    def state():
+        reads = [held | {"op": "read", "return_version": True, "key": key} for key in (held["key"], ["2.00", "Bob"])]
+        results = request("POST", "batch", {"operations": reads})["results"]
+        return rows("leases.held"), rows("leases.plain"), [int(result.get("expire_at_ms") or 0) for result in results]
+
+    before, server = state(), ["--no-defaults", "-h127.0.0.1", f"-P{os.environ['SQL_PORT']}", "-uroot"]
+    assert before[2] == [expiry, 0] and len(sql("SHOW COLUMNS FROM leases.held")) == 6
+    dump = subprocess.check_output(["mariadb-dump", *server, "--databases", "leases"])
+    assert b"`_expiry_ms`" not in dump[dump.index(b"`plain`") :]
+    sql("DROP DATABASE leases")
+    subprocess.run(["mariadb", *server], input=dump, check=True)
+    assert state() == before
+    with TemporaryDirectory() as directory:
+        command("export", "leases.held", f"{directory}/held.csv")
+        sql("DELETE FROM leases.held")
+        command("import", "leases.held", f"{directory}/held.csv")
+    assert state() == before
+
+
+def test_an_engine_without_rows_is_refused():
+    for statement in "CREATE TABLE sink (id INT) ENGINE = BLACKHOLE", "ALTER TABLE leases.plain ENGINE = 'federated'":
+        assert raises(pymysql.MySQLError, partial(sql, statement)).args[0] == 1235
 
 
 def test_a_cascade_fires_no_trigger_and_is_not_refused():

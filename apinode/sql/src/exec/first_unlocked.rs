@@ -186,7 +186,7 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
 }
 
 /// The primary key of a row, given the values of its columns.
-fn key_of<'r>(table: &BoundTable, value: impl Fn(&u16) -> &'r Datum) -> Result<Vec<u8>, SqlError> {
+pub(super) fn key_of<'r>(table: &BoundTable, value: impl Fn(&u16) -> &'r Datum) -> Result<Vec<u8>, SqlError> {
     let stored = |column: &u16| {
         let at = usize::from(*column);
         match (value(column), table.schema.columns[at].column_type, table.sql_type(at)) {

@@ -18,6 +18,7 @@ use twofold_redis::{
     },
 };
 
+use super::first_unlocked::key_of;
 use super::{Env, Flow, Opened, Output, Sink, isolation::ReadMode, read::needs_fewer_rows};
 use crate::{
     budget::Kept,
@@ -62,13 +63,22 @@ pub(super) fn open<'e>(plan: &'e Plan, keys: Opened<'e>, decoding: &'e Decoding)
 fn with_expiry<'e>(plan: &'e Plan, rows: Opened<'e>, decoding: &'e Decoding) -> Opened<'e> {
     Opened::new(async move |env, sink| {
         let scan = scan_below(plan);
-        let mut fetcher = Fetcher { scan, table: &scan.table.schema, columns: &[0], rows: FIRST_ROWS };
+        let key_columns = &scan.table.schema.primary_key;
+        let mut fetcher =
+            Fetcher { scan, table: &scan.table.schema, columns: &key_columns[..1], rows: FIRST_ROWS };
         let mut output = Output::new(plan.columns.len());
         rows.each(env, async |env, mut batch| {
             let mut keys = Vec::with_capacity(batch.len());
             for at in 0..batch.len() {
-                let key = decoding.key.evaluate(batch.row_mut(at), &env.context)?;
-                keys.push(key.as_bytes().unwrap_or_default().to_vec());
+                let row = &*batch.row_mut(at);
+                let key: Vec<Datum> = decoding
+                    .key
+                    .iter()
+                    .map(|part| part.evaluate(row, &env.context))
+                    .collect::<Result<_, _>>()?;
+                let place =
+                    |column: &u16| key_columns.iter().position(|own| own == column).unwrap_or_default();
+                keys.push(key_of(&scan.table, |column| &key[place(column)])?);
             }
             let mut at = 0;
             while at < keys.len() {
@@ -97,7 +107,7 @@ fn scan_below(plan: &Plan) -> &Scan {
 struct Fetcher<'e> {
     scan: &'e Scan,
     table: &'e Schema,
-    columns: &'static [u16],
+    columns: &'e [u16],
     /// The size of the next request.
     rows: usize,
 }

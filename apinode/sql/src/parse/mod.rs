@@ -226,7 +226,9 @@ impl Parsed {
     /// Whether the text of an item in one of its select lists contains this name, which is in lower case.
     pub(crate) fn selects(&self, name: &str) -> bool {
         let mut items = self.select_lists.iter().flat_map(|(_, items)| items);
-        items.any(|item| item.to_ascii_lowercase().contains(name))
+        items.any(|item| {
+            item.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case(name))
+        })
     }
 
     /// How many placeholders it has.

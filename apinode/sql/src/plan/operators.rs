@@ -474,7 +474,7 @@ impl Plan {
             Node::Project { exprs, .. } => exprs.iter_mut().for_each(|(_, expr)| visit(expr)),
             Node::Repeat { count, .. } => visit(count),
             Node::Json { document, .. } => visit(document),
-            Node::Redis { decoding, .. } => visit(&mut decoding.key),
+            Node::Redis { decoding, .. } => decoding.key.iter_mut().for_each(visit),
             Node::Sort(sort) => sort.order.iter_mut().for_each(|order| visit(&mut order.expr)),
             Node::Distinct { keys, .. } => keys.iter_mut().for_each(|(key, _)| visit(key)),
             Node::Aggregate(aggregation) => {

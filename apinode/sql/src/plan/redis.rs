@@ -49,7 +49,7 @@ impl Lowering<'_> {
             let decoding = Box::new(Decoding {
                 relation,
                 pages: database.pages.clone(),
-                key: output[0].clone(),
+                key: database.pages.primary_key.iter().map(|&at| output[usize::from(at)].clone()).collect(),
                 fields,
             });
             return Ok((
@@ -61,8 +61,12 @@ impl Lowering<'_> {
         let input =
             Box::new(plan.filtered(Vec::from_iter(relation.kind.map(|kind| has_type(&output[1], kind)))));
         let fields = ids.iter().zip(relation.fields).map(|(id, (_, field))| (*id, *field)).collect();
-        let decoding =
-            Box::new(Decoding { relation, pages: database.pages.clone(), key: output[0].clone(), fields });
+        let decoding = Box::new(Decoding {
+            relation,
+            pages: database.pages.clone(),
+            key: vec![output[0].clone()],
+            fields,
+        });
         let plan = Plan::from(Node::Redis { input, decoding })
             .projected(vec![(db, integer(database.number.into()))]);
         Ok((plan, [db, key].into_iter().chain(ids).collect()))

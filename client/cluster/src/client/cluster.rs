@@ -277,6 +277,12 @@ impl Client {
                 self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
                 Ok(())
             }
+            Kind::ExpiringTablesConf => {
+                let (request, expiring_tables) = message::control(body)?;
+                let report = message::Report { expiring_tables, ..Default::default() };
+                self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
+                Ok(())
+            }
             Kind::DiskTablesConf => {
                 let (request, statistics, cold_rows) = message::control(body)?;
                 let report =

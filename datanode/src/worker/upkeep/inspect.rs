@@ -60,6 +60,10 @@ impl Worker {
                     false => self.cx.send_control(client, Kind::EvictionsConf, &(request, evictions)),
                 };
             }
+            Subject::ExpiringTables => {
+                let answer = (request, Vec::from_iter(self.cx.store.expiring_tables()));
+                return self.cx.send_control(client, Kind::ExpiringTablesConf, &answer);
+            }
             Subject::DiskTables => {
                 let answer =
                     (request, self.disk_table_report(), Vec::from_iter(self.cx.store.cold_rows().clone()));

@@ -7,6 +7,7 @@ use crate::{
     bind::{
         Binder, TableName,
         queries::from::Rows,
+        refuse,
         tree::{BoundTable, Made, What},
     },
     error::SqlError,
@@ -41,9 +42,14 @@ impl Binder<'_> {
 
     /// The rows of a table, with the [column of their expiry times](row_expiry) if it has one and the statement selects it.
     pub(super) fn table_rows(&self, table: BoundTable) -> Result<Rows, SqlError> {
-        if !row_expiry::is_shown(table.schema.def()) || !self.parsed.selects(row_expiry::COLUMN) {
+        let definition = table.schema.def();
+        if !(row_expiry::is_always_shown(definition) || self.session.is_dumping())
+            || !self.parsed.selects(row_expiry::COLUMN)
+            || definition.column_index(row_expiry::COLUMN).is_some()
+        {
             return Ok(Rows::Table(table));
         }
+        refuse([(definition.purge.is_some(), "_expiry_ms while the rows of a partition are being deleted")])?;
         // Privileges on single columns are checked only for plain tables.
         self.require(Privilege::Select, &table.name)?;
         let stored =

@@ -107,6 +107,7 @@ impl Runner {
         let reads_definition = sizes::reads_any(view, &["VIEW_DEFINITION"], is_read);
         rows.extend(self.rows_about_views(view, reads_definition, &is_wanted).await?);
         if view == View::Columns {
+            rows.extend(self.dumped_expiry_columns(&catalog.tables).await?);
             let grants = &self.session.identity.grants;
             privileges::restrict_columns(&mut rows, grants);
             let is_shown = |name: &TableName| {

@@ -150,7 +150,9 @@ impl Runner {
             }
             Show::Tables(database, pattern, full) => self.table_rows(database, pattern, *full).await?,
             Show::Columns(name, pattern, full) => {
-                let mut rows = information::column_rows(name, &*self.schema(name)?);
+                let schema = self.schema(name)?;
+                let mut rows = information::column_rows(name, &schema);
+                rows.extend(self.dumped_expiry_columns(&[(name.clone(), schema)]).await?);
                 if self.stored_name(name) == *name {
                     restrict_columns(&mut rows, &self.session.identity.grants);
                 }

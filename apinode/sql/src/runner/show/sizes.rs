@@ -1,8 +1,14 @@
 //! Gathers the row counts, sizes and cardinalities that `information_schema` reports.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{PartitionId, TableId},
     message::Subject,
     schema::Schema,
@@ -12,7 +18,11 @@ use crate::{
     bind::{TableName, tree::BoundTable, writes::partition_rows::partitions_of},
     error::SqlError,
     exec::{backend::Backend, table_statistics},
-    information::sizes::{self, TableSize},
+    information::{
+        defined_column_rows,
+        sizes::{self, TableSize},
+    },
+    row_expiry,
     runner::{ddl::partitions::qualified, run::Runner},
     system::table_usage,
     value::Datum,
@@ -53,6 +63,28 @@ impl Runner {
             .iter()
             .filter_map(|(name, schema)| Some((name.clone(), *sizes.tables.get(&schema.id)?)))
             .collect()
+    }
+
+    /// The rows of `COLUMNS` for the tables among these whose expiry times only a dump sees.
+    pub(super) async fn dumped_expiry_columns(
+        &self,
+        tables: &[(TableName, Arc<Schema>)],
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
+        if !self.session.is_dumping() || self.session.cluster_version < ClusterVersion::V25 {
+            return Ok(Vec::new());
+        }
+        let reports = self.inspect(Some(Subject::ExpiringTables)).await?.reports;
+        let mut expiring = BTreeSet::new();
+        for (worker, report) in reports {
+            let silent = || Error::new(ErrorCode::NotServing, format!("{worker} did not respond"));
+            expiring.extend(report.ok_or_else(silent)?.expiring_tables);
+        }
+        let is_wanted =
+            |schema: &Schema| expiring.contains(&schema.id) && !row_expiry::is_always_shown(schema.def());
+        let row = |(name, schema): &(TableName, Arc<Schema>)| {
+            defined_column_rows(name, &row_expiry::described(schema.def(), true)?).pop()
+        };
+        Ok(tables.iter().filter(|(_, schema)| is_wanted(schema)).filter_map(row).collect())
     }
 
     async fn gather_sizes(&self) -> Option<Sizes> {
