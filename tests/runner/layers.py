@@ -113,7 +113,7 @@ def sql_jobs() -> Iterator[Job]:
     arguments = {
         "recorded": "recorded",
         "recorded schedules": "recorded-schedules",
-        "recorded schedules innodb": "recorded-schedules --profile innodb",
+        "recorded schedules twofold": "recorded-schedules --profile twofold",
         "generated": "generated --seed 1 --count 2500",
         # A few fresh statements can differ whatever the change; see docs/reference/known-problems.md.
         "fresh statements": "generated --count 2500 --tolerate 1",

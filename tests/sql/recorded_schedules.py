@@ -91,7 +91,7 @@ def main():
     mode.add_argument("--twofold", type=int, nargs="+", metavar="PORT", help="check against these API nodes")
     mode.add_argument("--record", type=int, metavar="PORT", help="rewrite the files with the outcomes on MySQL")
     parser.add_argument(
-        "--profile", default="", help="the cluster's sql_profile; schedules that need another are left out"
+        "--profile", default="innodb", help="the cluster's sql_profile; schedules that need another are left out"
     )
     parser.add_argument("--match", default="", metavar="REGEX", help="check only the schedules with these names")
     parser.add_argument("--jobs", type=int, default=4, help="schedules that run at once (default: 4)")

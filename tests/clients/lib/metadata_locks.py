@@ -1,4 +1,4 @@
-"""Schema changes beside open transactions. The tests without the InnoDB profile come first."""
+"""Schema changes beside open transactions."""
 
 import itertools
 import os
@@ -264,9 +264,7 @@ def test_a_lookup_finds_a_new_row_while_its_unique_index_is_dropped():
             changer("DROP INDEX i ON t")
 
 
-def test_under_the_profile_every_change_waits_for_a_reader():
-    twofold("config", "set", "sql_profile", "innodb")
-    until(lambda: all(Session(node, None)("SELECT @@sql_profile") == [("innodb",)] for node in range(2)))
+def test_every_change_waits_for_a_reader():
     with sessions(4) as (reader, changer, _, killer):
         reader("BEGIN")
         assert reader("SELECT v FROM t WHERE id = 1") == [(0,)]
@@ -277,7 +275,7 @@ def test_under_the_profile_every_change_waits_for_a_reader():
             assert code(waiting.result) == 1317, change
 
 
-def test_under_the_profile_a_savepoint_releases_later_tables():
+def test_a_savepoint_releases_later_tables():
     with sessions(2) as (reader, changer):
         reader("CREATE TABLE dumped LIKE t")
         await_column(changer, "dumped", "id")
@@ -296,7 +294,7 @@ def test_under_the_profile_a_savepoint_releases_later_tables():
         assert changer("SELECT * FROM t") == [(2, 2, 2)]
 
 
-def test_under_the_profile_a_write_lock_blocks_every_reader():
+def test_a_write_lock_blocks_every_reader():
     with sessions(2) as (locker, reader):
         for value, query in enumerate(["SELECT v FROM t WHERE id = 1", "SELECT MAX(v) FROM t"], 1):
             for change in ["TRUNCATE t", "ALTER TABLE t FORCE"]:
@@ -309,7 +307,7 @@ def test_under_the_profile_a_write_lock_blocks_every_reader():
                 assert waiting.result() == [(value,)]
 
 
-def test_under_the_profile_a_long_rebuild_admits_readers_and_waits_for_them():
+def test_a_long_rebuild_admits_readers_and_waits_for_them():
     with sessions(3, rows=3000) as (first, changer, second):
         first("BEGIN")
         first("SELECT COUNT(*) FROM t")
@@ -323,7 +321,7 @@ def test_under_the_profile_a_long_rebuild_admits_readers_and_waits_for_them():
         assert rebuild.result() == 3000
 
 
-def test_under_the_profile_a_snapshot_survives_a_failover():
+def test_a_snapshot_survives_a_failover():
     with sessions(9) as (writer, *readers):
         for reader in readers:
             reader("BEGIN")

@@ -1,4 +1,4 @@
-"""Checks the requests that save round trips in short transactions and upserts, under the SQL profile of the cluster at SQL_PORT.
+"""Checks the requests that save round trips in short transactions and upserts.
 
 Each must also behave like the general path, which `SET query_shortcuts = 0` selects.
 """
@@ -68,7 +68,6 @@ def await_table_waiter(pending):
 
 Session(None)("CREATE DATABASE trips")
 sql = Session()
-HAS_INNODB_PROFILE = sql("SELECT @@sql_profile") == [("innodb",)]
 sql("CREATE TABLE users (id INT PRIMARY KEY, email VARCHAR(30) UNIQUE, visits INT, notes LONGTEXT)")
 sql("CREATE TABLE accounts (id INT PRIMARY KEY, code INT UNIQUE, balance INT)")
 sql("INSERT INTO users VALUES " + ", ".join(f"({at}, '{at}@x', 0, '')" for at in range(20)))
@@ -154,8 +153,7 @@ def test_a_lock_by_unique_key_sees_own_writes_and_large_values():
 
 
 def test_a_lock_by_unique_key_holds_its_table():
-    # Only the InnoDB profile holds a table in which no row was found.
-    conditions = ["code = 1", "code = -1", "code = 1 LIMIT 0"] if HAS_INNODB_PROFILE else ["code = 1"]
+    conditions = ["code = 1", "code = -1", "code = 1 LIMIT 0"]
     with ThreadPoolExecutor(1) as pool:
         for condition in conditions:
             query, reader = f"SELECT id FROM accounts WHERE {condition} FOR UPDATE", Session()
@@ -185,7 +183,7 @@ def test_a_short_transaction_waits_only_for_its_statements_and_its_snapshot():
             session("UPDATE accounts SET balance = %s WHERE id = %s", number, 7)
             session("COMMIT")
 
-        session.assert_round_trips(5 if HAS_INNODB_PROFILE else 4, transaction)
+        session.assert_round_trips(5, transaction)
         session("SET transaction_isolation = 'READ-COMMITTED'")
         session.assert_round_trips(4, transaction)
         session("SET transaction_isolation = 'REPEATABLE-READ', repeatable_read = 'snapshot'")
@@ -208,7 +206,7 @@ def test_the_wait_for_a_seal_is_counted():
 
 def test_a_query_in_a_transaction_holds_its_table_and_sees_what_it_has_waited_for():
     # The last result is too large to be held back.
-    columns = ["visits", "SUM(visits)", "visits, REPEAT('x', 1000000)"] if HAS_INNODB_PROFILE else []
+    columns = ["visits", "SUM(visits)", "visits, REPEAT('x', 1000000)"]
     with ThreadPoolExecutor(1) as pool:
         for level in "REPEATABLE-READ", "READ-COMMITTED":
             for visits, column in enumerate(columns, 1):

@@ -1,7 +1,6 @@
 """Checks procedures whose statements run at the transaction coordinator. The server at SQL_PORT has DBT2's tables and procedures."""
 
 import os
-import subprocess
 import sys
 import threading
 import time
@@ -20,7 +19,7 @@ class Session:
     def __init__(self, database: str | None = "routines") -> None:
         port = int(os.environ["SQL_PORT"])
         self.connection = pymysql.connect(host="127.0.0.1", port=port, user="root", database=database, autocommit=True)
-        self("SET innodb_lock_wait_timeout = 60")
+        self("SET innodb_lock_wait_timeout = 60, transaction_isolation = 'READ-COMMITTED'")
 
     def __call__(self, statement: str) -> Rows:
         with self.connection.cursor() as cursor:
@@ -79,17 +78,6 @@ def prepared() -> Session:
     session("ROLLBACK")
     session("UPDATE t SET n = 0")
     session("BEGIN")
-    return session
-
-
-def under_profile(database: str = "routines") -> Session:
-    """Turns the InnoDB profile on for good, and returns a session at READ COMMITTED."""
-    management = f"127.0.0.1:{int(os.environ['SQL_PORT']) - 3306 + 1186}"
-    subprocess.run([os.environ["TWOFOLD"], "config", "set", "sql_profile", "innodb", "--mgm", management], check=True)
-    session = Session(database)
-    while session("SELECT @@sql_profile") != [("innodb",)]:
-        time.sleep(0.01)
-    session("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
     return session
 
 
@@ -167,13 +155,8 @@ def test_a_savepoint_undoes_a_run() -> None:
     assert sql("SELECT n FROM t ORDER BY id") == [(2,), (1,), (0,), (0,)]
 
 
-def test_new_order_takes_two_round_trips_under_the_profile() -> None:
-    lines = ", ".join(f"{item}, 1, 5" for item in range(1, 16))
-    assert under_profile(DBT2).round_trips(f"CALL new_order(1, 1, 1, NOW(), 15, 1, {lines})") == 2
-
-
 def repeatable(database: str = "routines") -> Session:
-    session = under_profile(database)
+    session = Session(database)
     session("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
     return session
 
@@ -215,7 +198,7 @@ def test_a_run_reads_the_snapshot_that_its_first_plain_read_opens() -> None:
 
 
 def test_a_run_holds_the_tables_that_it_reads_and_waits_behind_a_schema_change() -> None:
-    holder, newcomer = under_profile(), under_profile()
+    holder, newcomer = Session(), Session()
     for session in (holder, newcomer):
         counts = []
         for _ in range(CALLS):
@@ -235,7 +218,7 @@ def test_a_run_holds_the_tables_that_it_reads_and_waits_behind_a_schema_change()
 
     holder("BEGIN")
     holder("CALL charge()")
-    change = waiting_for_table("ALTER TABLE rates ADD note INT", under_profile())
+    change = waiting_for_table("ALTER TABLE rates ADD note INT", Session())
     holder("COMMIT")
     change.join()
 

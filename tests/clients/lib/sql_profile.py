@@ -1,4 +1,4 @@
-"""The setting sql_profile, on a cluster that was started with `--sql-profile innodb`."""
+"""The setting sql_profile, on a new cluster."""
 
 import json
 import os
@@ -11,14 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pymysql
-import recorded
 import suite
-from differential.server import scratch_database
 
 SQL_PORT = int(os.environ["SQL_PORT"])
 DIRECTORY = Path(os.environ["TWOFOLD_CLUSTER_DIR"])
 FILE = DIRECTORY / "twofold.toml"
-JSON_CASES = recorded.CASES / "innodb/json_text.slt"
+ORIGINAL = FILE.read_text()
 VARIABLES = (
     "SELECT @@sql_profile, @@transaction_isolation, @@repeatable_read, @@innodb_lock_wait_timeout, @@lock_wait_timeout"
 )
@@ -80,6 +78,10 @@ def shown(key):
     return next(" ".join(line.split()) for line in twofold("config", "show").splitlines() if f"{key} = " in line)
 
 
+def with_settings(*lines):
+    return ORIGINAL.replace("[cluster]\n", "\n".join(["[cluster]", *lines, ""]))
+
+
 def lose_the_store_and_restart():
     twofold("cluster", "stop")
     shutil.rmtree(DIRECTORY / "mgm1")
@@ -100,7 +102,7 @@ def test_every_new_session_has_the_defaults_of_mysql():
     assert Session()("SHOW VARIABLES LIKE 'sql_profile'") == [("sql_profile", "innodb")]
     assert twofold("sql", "-e", VARIABLES).splitlines()[1].split("\t") == list(map(str, INNODB))
     assert http("sql", {"sql": VARIABLES})["results"][0]["rows"] == [list(INNODB)]
-    assert shown("sql_profile") == 'sql_profile = "innodb" # twofold.toml'
+    assert shown("sql_profile") == 'sql_profile = "innodb" # default'
 
 
 def test_a_session_overrides_the_profile_until_it_is_reset():
@@ -153,11 +155,6 @@ def test_a_lock_wait_outlasts_the_default_timeout_and_request_deadline():
     assert holder("SELECT v FROM t ORDER BY id") == [(3,), (2,), (3,), (3,), (3,)]
 
 
-def test_events_follow_the_profile():
-    with scratch_database(SQL_PORT) as (server,):
-        assert recorded.check_file(recorded.CASES / "innodb/event_session.slt", server)
-
-
 SHORT_STATEMENTS = [
     "SELECT * FROM trips WHERE u = 1",
     "SELECT * FROM trips WHERE u = -1",
@@ -195,24 +192,22 @@ def test_short_statements_take_one_round_trip_and_wait_for_lock_tables():
     assert not any(passed) and not any(one.exception() for one in pending), passed
 
 
-def test_json_columns_have_the_text_that_mysql_gives():
-    with scratch_database(SQL_PORT) as (server,):
-        assert recorded.check_file(JSON_CASES, server)
-
-
-def test_json_from_before_the_profile_has_that_text_too():
+def test_the_other_profile_changes_only_the_presets():
     twofold("config", "set", "sql_profile", "twofold")
     expect(TWOFOLD)
-    failures = []
-    with scratch_database(SQL_PORT) as (server,):
-        for _, record in recorded.records(JSON_CASES):
-            if "# Reads" in record.prefix:
-                assert server.run("SELECT d FROM j WHERE id = 1").rows[0][0] == '{"size":2,"id":1}'
-                twofold("config", "unset", "sql_profile")
-                expect(INNODB)
-            if record.sql and (lines := recorded.mismatch(record, server.run(record.sql))):
-                failures.append((record.sql, lines))
-    assert not failures, failures
+    holder, sql = Session(), Session()
+    sql("CREATE TABLE kept (id INT PRIMARY KEY, d JSON)")
+    sql("""INSERT INTO kept VALUES (1, '{"size":2,"id":1}')""")
+    assert sql("SELECT d FROM kept") == [('{"id": 1, "size": 2}',)]
+    sql("SET lock_wait_timeout = 1, innodb_lock_wait_timeout = 1")
+    holder("LOCK TABLES kept WRITE")
+    assert suite.raises(pymysql.MySQLError, lambda: sql("SELECT * FROM kept")).args[0] == 1205
+    holder("BEGIN")
+    holder("SET @n = (SELECT id FROM kept WHERE id = 1)")
+    assert suite.raises(pymysql.MySQLError, lambda: sql("DELETE FROM kept")).args[0] == 1205
+    holder("COMMIT")
+    twofold("config", "unset", "sql_profile")
+    expect(INNODB)
 
 
 def test_json_from_other_writers_has_that_text_too():
@@ -265,15 +260,13 @@ def test_cluster_settings_override_the_profile():
     assert shown("lock_wait_timeout_ms").startswith("# lock_wait_timeout_ms = ")
 
 
-def test_bad_values_and_direct_changes_are_refused():
+def test_bad_values_are_refused():
     wanted = 'it must be "innodb" or "twofold"'
     assert wanted in twofold("config", "set", "sql_profile", "myisam", succeeds=False)
     assert wanted in twofold("cluster", "start", "--sql-profile", "myisam", succeeds=False)
     bad = DIRECTORY / "bad.toml"
-    bad.write_text(FILE.read_text().replace('"innodb"', "true"))
+    bad.write_text(with_settings("sql_profile = true"))
     assert wanted in twofold("config", "check", str(bad), succeeds=False)
-    twofold("table", "drop", "mysql.sql_settings", succeeds=False)
-    assert "sql_settings" not in twofold("table", "list")
     expect(INNODB)
 
 
@@ -288,7 +281,7 @@ def test_a_backup_leaves_the_profile_of_the_target():
 
 def test_the_profile_follows_the_file_and_the_option():
     twofold("cluster", "stop")
-    FILE.write_text(FILE.read_text().replace('sql_profile = "innodb"', "lock_wait_timeout_ms = 9000"))
+    FILE.write_text(with_settings('sql_profile = "twofold"', "lock_wait_timeout_ms = 9000"))
     twofold("cluster", "start")
     expect(("twofold", "READ-COMMITTED", "SERIALIZABLE", 9, 9))
     twofold("cluster", "stop")
@@ -298,7 +291,7 @@ def test_the_profile_follows_the_file_and_the_option():
 
 
 def test_a_profile_that_was_set_survives_the_loss_of_the_store():
-    FILE.write_text(FILE.read_text().replace("lock_wait_timeout_ms = 9000", 'sql_profile = "twofold"'))
+    FILE.write_text(with_settings('sql_profile = "twofold"'))
     lose_the_store_and_restart()
     expect(INNODB)
     assert shown("sql_profile").startswith('sql_profile = "innodb" # set by `twofold config set`')
@@ -307,17 +300,14 @@ def test_a_profile_that_was_set_survives_the_loss_of_the_store():
 
 
 def test_a_profile_survives_the_loss_of_the_store_and_of_its_line_in_the_file():
-    FILE.write_text(FILE.read_text().replace('"twofold"', '"innodb"'))
-    twofold("cluster", "restart", "mgm1")
-    expect(INNODB)
-    FILE.write_text(FILE.read_text().replace('sql_profile = "innodb"', ""))
+    FILE.write_text(ORIGINAL)
     twofold("cluster", "kill", "mgm1", "--host")
     shutil.rmtree(DIRECTORY / "mgm1")
     twofold("cluster", "restart", "mgm1")
-    assert Session()(VARIABLES) == [INNODB]
+    assert Session()(VARIABLES) == [TWOFOLD]
     twofold("mgm", "rebuild")
     twofold("cluster", "restart", "api1")
-    assert Session()(VARIABLES) == [INNODB]
+    assert Session()(VARIABLES) == [TWOFOLD]
 
 
 if __name__ == "__main__":

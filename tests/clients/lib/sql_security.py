@@ -212,24 +212,17 @@ def record():
     RECORDED.write_text(f"# MySQL 8.4.2, written by sql_security.py. Rounds: {head}\n" + "".join(lines))
 
 
-def is_released_exception(name, round_, own, expected):
-    """Without the InnoDB profile, a DEFINER view that calls no function can also read what its reader can."""
-    caller, user, _ = round_
-    return bool(re.search(r"Vd(-V.)*$", name)) and user != caller and expected == "1356" and own.startswith("@")
-
-
 def test_every_nesting_has_the_privileges_that_it_has_on_mysql():
     recorded = {name: row for name, *row in map(str.split, RECORDED.read_text().splitlines()[1:])}
     # MySQL runs a function in a merged view's ON clause with the privileges of the statement's user, which is an escalation.
     recorded["joined"] = recorded["fixed"]
     observed = observe(discards_plans=False)
     assert observed.keys() == recorded.keys()
-    has_profile = outcome(connect("root"), "SELECT @@sql_profile") == "innodb"
     differences = [
         f"{name} in round {round_}: {own}, MySQL {expected}"
         for name in observed
         for round_, own, expected in zip(ROUNDS, observed[name], recorded[name], strict=True)
-        if own != expected and (has_profile or not is_released_exception(name, round_, own, expected))
+        if own != expected
     ]
     assert not differences, f"{len(differences)} differences:\n" + "\n".join(differences)
 

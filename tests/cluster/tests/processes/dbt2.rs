@@ -82,7 +82,7 @@ fn the_stored_procedures_keep_all_conditions() {
 
 #[test]
 fn all_conditions_hold_at_the_isolation_level_of_the_innodb_profile() {
-    let cluster = Cluster::start(&["--sql-profile", "innodb"]);
+    let cluster = Cluster::start(&[]);
     load(&cluster, "native", "2");
     let json = cluster.file("profile.json");
     let options = ["--warm-up", "0", "--measure", "2", "--cool-down", "0", "--terminals", "6", "--json"];
