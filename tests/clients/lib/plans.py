@@ -15,7 +15,9 @@ EXECUTIONS = 8
 
 
 def connect() -> pymysql.Connection:
-    return pymysql.connect(host="127.0.0.1", port=int(os.environ["SQL_PORT"]), user="root", autocommit=True)
+    """The counts are those of writes that lock no ranges."""
+    port, level = int(os.environ["SQL_PORT"]), "SET transaction_isolation = 'READ-COMMITTED'"
+    return pymysql.connect(host="127.0.0.1", port=port, user="root", autocommit=True, init_command=level)
 
 
 connection = connect()

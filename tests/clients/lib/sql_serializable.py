@@ -15,7 +15,7 @@ ON_DUTY = "SELECT COUNT(*) FROM t WHERE shift = 1"
 def serializable():
     """A connection in a transaction that has read nothing yet."""
     c = connect(database="py", autocommit=True)
-    run(c, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    run(c, "SET SESSION transaction_isolation = 'REPEATABLE-READ', repeatable_read = 'serializable'")
     c.begin()
     return c
 
