@@ -28,8 +28,11 @@ def test_dump_and_restore_in_both_directions():
             redis("PEXPIREAT", key, 1 << 42)
             cluster("RESTORE", key, 1 << 42, redis("DUMP", key), "ABSTTL")
         assert_same(redis)
+        # One stream has a value that needs this server's own format.
+        cluster("CONFIG", "SET", "rdb-format", "redis-7")
         for key in redis("KEYS", "*"):
             redis("RESTORE", key, 1 << 42, cluster("DUMP", key), "REPLACE", "ABSTTL")
+        cluster("CONFIG", "SET", "rdb-format", "auto")
         assert_same(redis)
         payload = redis("DUMP", "set1")
         options = [["FREQ", 256], ["IDLETIME", -1], ["FREQ"], ["FREQ", 1, "IDLETIME", 1], ["ABSTTL"]]
