@@ -16,6 +16,10 @@ use twofold_stream::{
 use super::{find, refusal, source, utc};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A link can take this long to notice that its source is silent, and applies what it has received meanwhile.
+const DETECTION_SECONDS: u64 = 7;
+/// A source that refuses the link is running, and may have transactions that would be lost needlessly.
+const REFUSALS: [ErrorCode; 3] = [ErrorCode::NotKnown, ErrorCode::AccessDenied, ErrorCode::TooMany];
 
 #[derive(Args)]
 pub struct Promote {
@@ -60,19 +64,16 @@ impl Promote {
         let settings = source::stored(host, link, keys).await.map_err(|error| not_promoted(&error.text))?;
         let (connection, head) = match source::reach(host, &settings, link).await {
             Ok(reached) => reached,
-            // The source is running, and may have transactions that would be lost needlessly.
-            Err(error)
-                if matches!(
-                    error.code,
-                    ErrorCode::NotKnown | ErrorCode::AccessDenied | ErrorCode::TooMany
-                ) =>
-            {
-                return Err(not_promoted(&error.text));
-            }
+            Err(error) if REFUSALS.contains(&error.code) => return Err(not_promoted(&error.text)),
             Err(error) if link.source_time.0 == 0 => {
                 return Err(not_promoted(&format!("the initial copy is incomplete ({})", error.text)));
             }
             Err(error) => {
+                if !self.keep_source_writable
+                    && let Some(doubt) = self.doubt_failure(host, link).await?
+                {
+                    return Err(not_promoted(&format!("{}, but link `{}` {doubt}", error.text, link.name)));
+                }
                 eprintln!("warning: cannot catch up, or make the source read-only: {}", error.text);
                 return Ok(false);
             }
@@ -85,6 +86,26 @@ impl Promote {
                 .map_err(|error| not_promoted(&error.text))?;
         }
         Ok(true)
+    }
+
+    /// Waits until the link has lost its source too. Otherwise, returns why the source may still be running.
+    async fn doubt_failure(&self, host: &Handle, link: &Link) -> Result<Option<&'static str>, Error> {
+        let (start, mut before) = (Instant::now(), link.source_time);
+        loop {
+            let Link { is_paused, error, source_time, .. } = find(host, &link.name).await?;
+            let waited = start.elapsed().as_secs();
+            if is_paused {
+                return Ok(Some("is paused, so it cannot confirm that the source has failed"));
+            }
+            if !error.is_empty() && !REFUSALS.iter().any(|code| error.starts_with(&code.to_string())) {
+                return Ok(None);
+            }
+            if waited >= self.timeout || waited >= DETECTION_SECONDS && source_time > before {
+                return Ok(Some("has not lost it; run this command on a machine that reaches the source"));
+            }
+            before = source_time;
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Makes the source read-only and waits for its last commits. After a failure, the source gets its former setting back.

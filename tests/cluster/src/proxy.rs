@@ -30,6 +30,7 @@ struct Shared {
     delay: AtomicU64,
     /// Whether nothing gets through, and nobody is told.
     stalled: AtomicBool,
+    refuses: AtomicBool,
     ended: AtomicBool,
 }
 
@@ -46,6 +47,9 @@ impl Proxy {
             for stream in listener.incoming() {
                 if carried.ended.load(Ordering::Relaxed) {
                     return;
+                }
+                if carried.refuses.load(Ordering::Relaxed) {
+                    continue;
                 }
                 // Who is not there does not take the connection: it ends.
                 let _ = stream.and_then(|stream| carried.carry(stream, to));
@@ -72,6 +76,11 @@ impl Proxy {
     /// From now on nothing gets through, and no connection ends; or all goes on.
     pub fn stall(&self, stalled: bool) {
         self.shared.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    /// Sets whether new connections are closed at once. Those that are open go on.
+    pub fn refuse(&self, refuses: bool) {
+        self.shared.refuses.store(refuses, Ordering::Relaxed);
     }
 
     fn each(&self, act: impl Fn(&(TcpStream, TcpStream)) -> bool) -> usize {
