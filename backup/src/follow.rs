@@ -133,6 +133,19 @@ impl<H: Host> Follower<'_, H> {
     async fn find_start(&mut self) -> Result<Position, Error> {
         let cluster = feed::head(self.host).await?.cluster;
         let inventory = Inventory::read(self.location).await?;
+        let log_end = inventory.log_of(cluster).max_by_key(|segment| segment.time).map(|last| last.end);
+        let mut stored: Vec<_> =
+            inventory.backups_of(cluster).map(|backup| backup.manifest.position).chain(log_end).collect();
+        stored.dedup_by_key(|position| position.catalog);
+        for position in stored {
+            // Epochs repeat, so a restore would mix the segments of both histories.
+            if feed::is_abandoned(self.host, position).await? {
+                return Err(Error::Invalid(format!(
+                    "{} has changes that the restore of a physical backup has undone; use a new location",
+                    self.location
+                )));
+            }
+        }
         if let Some(newest) = inventory.backups_of(cluster).next_back()
             && newest.manifest.is_encrypted
             && self.location.keys.is_empty()

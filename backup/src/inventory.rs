@@ -119,10 +119,7 @@ impl Inventory {
         let first = (backup.manifest.position, backup.manifest.time);
         Range {
             first,
-            last: self
-                .chain(first.0)
-                .last()
-                .map_or(first, |segment| (segment.end, segment.time.max(first.1))),
+            last: self.chain(first).last().map_or(first, |segment| (segment.end, segment.time.max(first.1))),
         }
     }
 
@@ -149,9 +146,17 @@ impl Inventory {
         self.log.iter().filter(move |segment| segment.id.cluster == cluster)
     }
 
-    /// The segments that continue from a position, up to the first hole.
-    pub(crate) fn chain(&self, mut position: Position) -> impl Iterator<Item = &Segment> {
-        self.log_of(position.cluster).filter(move |segment| {
+    /// The log without the segments that are older than a backup. They can have later epochs, if the cluster was restored from a
+    /// physical backup in between. Neither times nor catalog versions agree exactly between readers, so both must be older.
+    fn log_since(&self, (position, time): (Position, ClusterTime)) -> impl Iterator<Item = &Segment> {
+        self.log_of(position.cluster)
+            .filter(move |segment| segment.time >= time || segment.end.catalog >= position.catalog)
+    }
+
+    /// The segments that continue from a backup's position and time, up to the first hole.
+    pub(crate) fn chain(&self, first: (Position, ClusterTime)) -> impl Iterator<Item = &Segment> {
+        let mut position = first.0;
+        self.log_since(first).filter(move |segment| {
             let continues = (segment.id.after..segment.end.epoch).contains(&position.epoch);
             if continues {
                 position = segment.end;
@@ -163,7 +168,7 @@ impl Inventory {
     /// If the log resumes after the end of a range, returns the next segment and a description of the hole.
     pub(crate) fn hole_after(&self, range: &Range) -> Option<(&Segment, String)> {
         let (end, until) = range.last;
-        let next = self.log_of(end.cluster).find(|segment| segment.id.after > end.epoch)?;
+        let next = self.log_since(range.first).find(|segment| segment.id.after > end.epoch)?;
         let (until, name) = (time::format(until), next.last_name());
         Some((
             next,

@@ -80,7 +80,7 @@ impl Plan {
                 format!("the requested point precedes backup {} of {}", backup.id, time::format(end.1));
             return Err(not_covered(inventory, &reason));
         }
-        for segment in inventory.chain(range.first.0) {
+        for segment in inventory.chain(range.first) {
             if target.is_reached(end.0, end.1) {
                 break;
             }

@@ -159,6 +159,15 @@ async fn overlapping_backups_and_segments_replay_each_epoch_once() {
 }
 
 #[tokio::test]
+async fn a_backup_ignores_the_later_epochs_of_an_earlier_history() {
+    let archive = Archive::new();
+    archive.backup(Position { catalog: 1000, ..position(4) }).await;
+    let end = Event::Checkpoint { position: position(9), time: ClusterTime(1), has_more: false };
+    append(&mut LogWriter::new(&archive.location, position(2)), [change(8, 1), end]).await;
+    assert_eq!(archive.replay(None, Target::Latest).await.unwrap().0, [4]);
+}
+
+#[tokio::test]
 async fn the_log_can_skip_the_catalog_version_of_a_backup() {
     let archive = Archive::new();
     archive.backup(Position { catalog: 3, ..position(2) }).await;

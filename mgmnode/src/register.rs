@@ -419,6 +419,7 @@ impl Register {
                 let taken = self.apply_view(predecessor, view);
                 if taken {
                     self.system_restart = restart;
+                    self.branch_catalog(at_ms);
                 }
                 Applied::View(taken)
             }

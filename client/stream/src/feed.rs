@@ -67,7 +67,7 @@ pub struct Feed<H> {
     pub has_before_images: bool,
     /// Whether a table that drops a column is copied again.
     pub(crate) copies_after_drops: bool,
-    /// The view at the start, and the number of partitions.
+    /// The view in which the position was last checked, and the number of partitions.
     view: ViewNumber,
     partitions: u16,
     /// The state after the events in `ready`.
@@ -106,7 +106,10 @@ impl<H: Host> Feed<H> {
             }
             Start::Now | Start::Copy => head(&host).await?,
         };
-        let catalog = catalog_at(&host, position.catalog).await?;
+        let catalog = catalog_at(&host, position.catalog).await.map_err(|error| match error.code {
+            ErrorCode::Replication => Error::new(ErrorCode::StreamGap, error.text),
+            _ => error,
+        })?;
         let (tables, partitions, time) = (selection(&catalog), cluster.config.partitions, ClusterTime(0));
         let delta = Box::new(CatalogDelta::between(&Catalog::default(), &catalog));
         let copy = (start == Start::Copy).then(|| TableCopy::new(tables.clone(), position.epoch, partitions));
@@ -260,9 +263,13 @@ impl<H: Host> Feed<H> {
     }
 
     /// Checks that the epochs on which the stream builds are still part of the cluster's history.
-    async fn check_history(&self) -> Result<(), Error> {
+    async fn check_history(&mut self) -> Result<(), Error> {
         let (view, epoch) = (topology(&self.host).await?.view, self.position.epoch);
-        if !view.number.is_of_cluster_of(self.view) || !is_kept(&view, epoch) {
+        let checked = std::mem::replace(&mut self.view, view.number);
+        if !view.number.is_of_cluster_of(checked)
+            || !is_kept(&view, epoch)
+            || view.number != checked && is_abandoned(&self.host, self.position).await?
+        {
             return Err(Error::new(
                 ErrorCode::StreamGap,
                 format!("the cluster has restarted without epoch {epoch}"),
@@ -386,6 +393,18 @@ async fn catalog_at(host: &impl Host, version: u64) -> Result<Arc<Catalog>, Erro
     }
     catalog.tables.retain(|table| !SECRET_TABLES.contains(&&*table.name));
     Ok(Arc::new(catalog))
+}
+
+/// Whether a position of this cluster follows a physical backup from which the cluster has since been restored.
+///
+/// # Errors
+/// If the management nodes stay unavailable.
+pub async fn is_abandoned(host: &impl Host, position: Position) -> Result<bool, Error> {
+    match catalog_at(host, position.catalog).await {
+        Err(error) if error.code == ErrorCode::Replication => Ok(true),
+        Err(error) if error.code != ErrorCode::StreamGap => Err(error),
+        _ => Ok(false),
+    }
 }
 
 /// Whether an epoch that was durable is still part of the cluster's history. It is not after a restart that lost rows.

@@ -131,10 +131,22 @@ impl Register {
         self.catalog.version
     }
 
+    /// Continues the catalog's versions from the time of a system restart. Two restarts from the same physical backup repeat the
+    /// same epochs, so only this tells their stream positions apart.
+    pub(super) fn branch_catalog(&mut self, at_ms: u64) {
+        // The upper bits count the rebuilds of the store.
+        let version = self.catalog.version >> 48 << 48 | at_ms;
+        if self.version >= ClusterVersion::V25 && version > self.catalog.version {
+            let before = self.catalog.clone();
+            self.catalog.version = version;
+            self.history.record(&self.catalog.delta_to(&before));
+        }
+    }
+
     /// The catalog as it was at a version.
     ///
     /// # Errors
-    /// If the history does not reach back that far, or the version is not known here yet.
+    /// If the history does not reach back that far, or the version is not known here yet. `Replication` if the history skips it.
     pub fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
         Ok(self.history.catalog_at(&self.catalog, version)?.to_catalog())
     }

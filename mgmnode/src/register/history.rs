@@ -39,19 +39,26 @@ impl History {
     }
 
     pub fn catalog_at(&self, current: &Definitions, version: u64) -> Result<Definitions, Error> {
-        let Some(age) = current.version.checked_sub(version) else {
+        if version > current.version {
             let text = format!("this management node does not have schema version {version} yet");
             return Err(Error::new(ErrorCode::NotServing, text));
-        };
-        if age > self.undo.len() as u64 {
+        }
+        let oldest = self.undo.back().map(|undo| CatalogDelta::parse(undo)).transpose()?;
+        if version < oldest.map_or(current.version, |undo| undo.to) {
             return Err(Error::new(
                 ErrorCode::StreamGap,
                 format!("schema version {version} is no longer retained"),
             ));
         }
-        let mut catalog = current.clone();
-        for undo in self.undo.iter().take(age as usize) {
+        let (mut catalog, mut undo) = (current.clone(), self.undo.iter());
+        while catalog.version > version
+            && let Some(undo) = undo.next()
+        {
             catalog.apply(&CatalogDelta::parse(undo)?)?;
+        }
+        if catalog.version != version {
+            let text = "the cluster was restored from a physical backup that precedes the stream position";
+            return Err(Error::new(ErrorCode::Replication, text));
         }
         Ok(catalog)
     }

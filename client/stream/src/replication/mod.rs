@@ -117,11 +117,14 @@ impl<H: Host> Source<H> {
 /// Refuses to continue from a source that has lost its data. A gap would lead to an automatic copy, which could replace the last
 /// remaining rows by empty tables.
 async fn check_continuity(host: &impl Host, mode: Mode, position: Option<Position>) -> Result<(), Error> {
-    let Some(Position { cluster, epoch, .. }) = position else { return Ok(()) };
+    let Some(position @ Position { cluster, epoch, .. }) = position else { return Ok(()) };
     if cluster != host::catalog(host).await?.identity {
         return Err(refusal("the source is not the cluster that this link was copied from"));
     }
-    if mode == Mode::Standby && !feed::is_kept(&host::topology(host).await?.view, epoch) {
+    if mode == Mode::Standby
+        && (!feed::is_kept(&host::topology(host).await?.view, epoch)
+            || !link::asks_for_copy(&position) && feed::is_abandoned(host, position).await?)
+    {
         return Err(refusal("the source has restarted without rows that this standby has"));
     }
     Ok(())

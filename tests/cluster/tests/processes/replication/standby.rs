@@ -3,13 +3,18 @@
 use std::{
     fs,
     io::{Read, Write},
+    process::Command,
     thread,
 };
 
 use twofold_cluster_tests::{eventually, run};
 
 use super::{ONE_DATA_NODE, Site, rows, succeeded};
-use crate::bad_input::{refused, text};
+use crate::{
+    backup_commands::Running,
+    bad_input::{refused, text},
+    follower::Follower,
+};
 
 fn memcached(site: &Site, command: &str) -> String {
     let (mut connection, mut answer) = (site.cluster.connect("api1", "memcached_port"), String::new());
@@ -55,6 +60,10 @@ fn a_standby_follows_schema_changes_and_is_promoted() {
     standby.await_same(&primary, contents);
     check_read_only(&standby);
     primary.refuses(&format!("add back --source {}", standby.address()), &["a standby of this cluster"]);
+
+    primary.proxy.refuse(true);
+    standby.refuses("promote --timeout 1", &["has not lost it", "--force"]);
+    primary.proxy.refuse(false);
 
     standby.manage("pause main");
     primary.sql("UPDATE t SET c = 'late' WHERE id = 1");
@@ -197,6 +206,49 @@ fn a_link_needs_the_authority_and_credentials_of_its_source() {
     standby.await_rows("SELECT * FROM t", "1");
     standby.manage("remove main");
     assert_eq!(standby.manage("status"), "role: standby (read-only)\nno incoming links\n");
+}
+
+#[test]
+fn readers_notice_the_restore_of_a_physical_backup() {
+    let [primary, standby] = Site::start_pair([ONE_DATA_NODE; 2]);
+    let (scratch, cluster) = (tempfile::tempdir().unwrap(), &primary.cluster);
+    let (archive, location) = (scratch.path().join("backup.tar"), scratch.path().join("location"));
+    let tar = |mode: &str| {
+        succeeded(&run(Command::new("tar").current_dir(cluster.dir()).arg(mode).arg(&archive).arg(".")));
+        cluster.done(&["start"]);
+    };
+    let backup = |arguments: &[&str]| Running::start(primary.twofold().args(arguments).arg(&location));
+    primary.sql("CREATE TABLE t (id INT PRIMARY KEY)");
+    cluster.done(&["stop"]);
+    tar("-cSf");
+
+    standby.manage(&format!("add main --source {}", primary.address()));
+    let mut archiver = backup(&["backup", "follow", "--to"]);
+    archiver.wait_for("archiving");
+    let mut consumer = Follower::start(cluster, &["api1"], &["--table", "t"]);
+    primary.sql("INSERT INTO t VALUES (1)");
+    consumer.until(|line| line["type"] == "write");
+    let token = consumer.token();
+    drop(consumer);
+    standby.await_rows("SELECT * FROM t", "1");
+    archiver.signal("TERM");
+    archiver.exits(0);
+
+    cluster.done(&["stop"]);
+    for node in ["mgm1", "data1"] {
+        fs::remove_dir_all(cluster.file(node)).unwrap();
+    }
+    tar("-xf");
+    primary.sql("INSERT INTO t VALUES (2)");
+    backup(&["backup", "create", "--to"]).exits(0);
+    standby.await_link("error", "restarted without rows");
+    assert_eq!(standby.sql("SELECT * FROM t"), "1");
+    let resumed = run(primary.twofold().args(["changes", "--table", "t", "--after", &token]));
+    refused(&resumed, 1, &["TF-1026", "physical backup"]);
+    assert!(backup(&["backup", "follow", "--to"]).exits(1).contains("use a new location"));
+    backup(&["restore", "--table", "t", "--as", "u", "--until", "latest", "--from"]).exits(0);
+    standby.manage("resync main");
+    standby.await_rows("SELECT * FROM t UNION SELECT * FROM u", "2");
 }
 
 /// The API node notices the removal only after the next link exists.
