@@ -7,6 +7,7 @@ from redis_migration_support import (
     GRPC_PORT,
     PORT,
     Link,
+    Process,
     assert_same,
     catch_up,
     cutover,
@@ -16,6 +17,7 @@ from redis_migration_support import (
     populate,
     redis_server,
     twofold,
+    wait_until,
     write_load,
 )
 
@@ -76,6 +78,36 @@ def test_import_applies_each_write_once():
             process.exits()
         assert redis.info("sync_full") == "1"
         assert_same(redis)
+
+
+def test_a_cutover_from_a_replica_tells_deletions_from_expiry():
+    empty_cluster()
+    with redis_server() as redis, redis_server("--replicaof", "127.0.0.1", redis.port) as replica:
+        wait_until(lambda: replica.info("master_link_status") == "up")
+        redis("EVAL", "for n = 1, 3000 do redis.call('SET', n, 1, 'PX', 20 * n) end", 0)
+        redis("SELECT", 1)
+        redis("EVAL", "for n = 1, 3000 do redis.call('SET', n, 1) end", 0)
+        with importing(replica.port) as process:
+            process.prints("following Redis")
+            delete = "return redis.call('DEL', redis.call('RANDOMKEY'))"
+            with Process("redis-cli", "-p", redis.port, "-n", 1, "-r", -1, "-i", 0.05, "EVAL", delete, 0) as deleter:
+                deleter.prints("1")
+                cutover().run(1, "still receives writes")
+            cutover().run()
+
+
+def test_import_carries_the_setting_for_notifications():
+    cluster, name = empty_cluster(), "notify-keyspace-events"
+    with redis_server(f"--{name}", "Ex") as redis:
+        importing(redis.port, "--cutover").run()
+        assert cluster("CONFIG", "GET", name)[1] == b"xE"
+        redis("CONFIG", "SET", name, "KAm")
+        importing(redis.port, "--cutover").run(1, "--skip-unsupported")
+        importing(redis.port, "--cutover", "--skip-unsupported").run(0, "skipped `m`")
+        assert cluster("CONFIG", "GET", name)[1] == b"AK"
+        redis("ACL", "SETUSER", "default", "-config")
+        importing(redis.port, "--cutover").run(1, f"cannot import {name}")
+    cluster("CONFIG", "SET", name, "")
 
 
 def test_export_keeps_redis_in_step():

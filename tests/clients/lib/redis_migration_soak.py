@@ -162,7 +162,7 @@ def test_passwords_and_tls():
         port, files = free_port(), ["--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", cert]
         with redis_server("--tls-port", port, *files) as redis:
             populate(redis)
-            redis("ACL", "SETUSER", "mover", "on", ">secret", "+psync", "+replconf", "+info")
+            redis("ACL", "SETUSER", "mover", "on", ">secret", "+psync", "+replconf", "+info", "+config|get")
             url, trust = f"rediss://{address(port)}", ["--redis-ca", cert]
             login = ["--redis-cert", cert, "--redis-key", key, "--redis-user=mover", "--redis-password-file", password]
             command = ["import", "--cutover", "--from", url, "--to", address(PORT), *login]

@@ -8,11 +8,13 @@ use std::ops::Range;
 use twofold_redis::{layout::DATABASES, rdb::Piece, resp::Reply};
 
 use super::{state::Expiries, target::Target, words};
-use crate::redis::{decimal, stop::Result};
+use crate::redis::{decimal, now, stop::Result};
 
 const YEAR_MS: i64 = 31_556_952_000;
 /// The deferred forms of the times from 1970 to 2270. Later times need no deferral.
 const DEFERRED: Range<i64> = 1000 * YEAR_MS..1300 * YEAR_MS;
+/// The source's clock may be this far ahead.
+const SKEW_MS: i64 = 2000;
 
 /// The time to store for an expiry time in Unix milliseconds.
 pub fn defer(time: i64) -> Vec<u8> {
@@ -33,6 +35,13 @@ fn deferred(time: i64) -> i64 {
         _ if DEFERRED.contains(&time) => DEFERRED.end,
         _ => time,
     }
+}
+
+/// Whether the cluster has a key that is not about to expire.
+pub fn is_alive(target: &mut Target, db: u64, key: &[u8]) -> Result<bool> {
+    let time = target.request_in(db, |connection| connection.call(&[b"PEXPIRETIME", key]))?.as_integer();
+    let real = time.map(|time| if DEFERRED.contains(&time) { time - DEFERRED.start } else { time });
+    Ok(real.is_some_and(|time| time == -1 || time > now() + SKEW_MS))
 }
 
 /// Gives all keys their real expiry times. It is safe to repeat. `step` receives the number of keys visited.

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use twofold_proto::error::counted;
-use twofold_redis::resp::Reply;
+use twofold_redis::{layout::DATABASES, resp::Reply};
 
 use super::{
     Words,
     cutover::{self, Request},
+    expiry,
     rewrite::{Rewriter, is_control},
     skipped::Skipped,
     source::{Latest, Source},
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::redis::{
     connection::{MESSAGE_BYTES_MAX, read_reply},
-    now,
+    now, parse,
     report::{self, Progress},
     stop::{Result, Stop, fail},
 };
@@ -36,6 +37,10 @@ pub struct Follower {
     writes: usize,
     /// The number of the others.
     deletions: u64,
+    /// The database of the last command read.
+    db: u64,
+    /// Set during a cut-over from a replica. It has no count of expired keys, so each deleted key is looked up.
+    examines_deletions: bool,
 }
 
 /// The counts at a moment at which the import had caught up.
@@ -48,7 +53,18 @@ struct Quiet {
 
 impl Follower {
     pub fn new(source: Source, target: Target, skipped: Skipped) -> Follower {
-        Follower { source, target, skipped, progress: Progress::new(), commands: 0, writes: 0, deletions: 0 }
+        let (db, progress) = (target.state.db, Progress::new());
+        Follower {
+            source,
+            target,
+            skipped,
+            progress,
+            commands: 0,
+            writes: 0,
+            deletions: 0,
+            db,
+            examines_deletions: false,
+        }
     }
 
     pub fn run(mut self, cuts_over: bool) -> Result<()> {
@@ -66,6 +82,7 @@ impl Follower {
             let outcome = match self.await_quiet(&mut request) {
                 Ok(Ok(quiet)) => self.finish(&mut request, quiet),
                 Ok(Err(obstacle)) => {
+                    self.examines_deletions = false;
                     let text = format!("{obstacle}; the import continues");
                     report::note(&text);
                     request.answer(&mut self.target, &fail(text))?;
@@ -148,14 +165,26 @@ impl Follower {
             return fail("the replication stream contains something other than a command");
         };
         words[0].make_ascii_uppercase();
+        if let [name, db] = &words[..]
+            && name == b"SELECT"
+        {
+            self.db = parse(db).unwrap_or(self.db);
+        }
         if !is_control(&words[0]) {
             self.commands += 1;
             match &words[..] {
-                [name, _] if matches!(&name[..], b"DEL" | b"UNLINK") => self.deletions += 1,
+                [name, key] if matches!(&name[..], b"DEL" | b"UNLINK") && self.may_have_expired(key)? => {
+                    self.deletions += 1
+                }
                 _ => self.writes += 1,
             }
         }
         Ok(words)
+    }
+
+    fn may_have_expired(&mut self, key: &[u8]) -> Result<bool> {
+        let is_imported = self.db < DATABASES.into() && !self.skipped.contains(self.db, key);
+        Ok(!(self.examines_deletions && is_imported && expiry::is_alive(&mut self.target, self.db, key)?))
     }
 
     /// Whether a client has written since then. Deletions count as far as expiry and eviction up to `latest` do not explain them.
@@ -178,6 +207,8 @@ impl Follower {
                 request.report(&mut self.target, || format!("catching up: {behind} left"))?;
                 self.step()?;
             }
+            self.target.commit()?;
+            self.examines_deletions = latest.removed_keys.is_none();
             let now = Quiet { latest, writes: self.writes, deletions: self.deletions };
             let (since, quiet) = *first.get_or_insert((sampled, now));
             if self.has_writes_since(quiet, Some(latest)) {

@@ -4,6 +4,7 @@ mod cutover;
 mod expiry;
 mod follow;
 mod load;
+mod notifications;
 mod rewrite;
 mod skipped;
 mod source;
@@ -54,7 +55,7 @@ pub struct Import {
     /// Delete all Redis keys in the cluster and start over
     #[arg(long)]
     replace: bool,
-    /// List and omit the keys that Twofold cannot store, instead of stopping
+    /// List and omit the keys and notification settings that cannot be imported, instead of stopping
     #[arg(long)]
     skip_unsupported: bool,
     /// Cut over as soon as the import has caught up; for a source that receives no writes
@@ -69,8 +70,11 @@ impl Import {
     pub(super) fn run(self) -> Result<()> {
         let (endpoint, patience) = (self.redis.endpoint(&self.from)?, Duration::from_secs(self.retry_for));
         let mut target = Target::open(self.cluster.endpoint()?, patience)?;
-        Connection::open(&endpoint)?.expect_redis("--from")?;
-        let mut skipped = Skipped::new(self.skip_unsupported);
+        let (mut connection, mut skipped) =
+            (Connection::open(&endpoint)?, Skipped::new(self.skip_unsupported));
+        connection.expect_redis("--from")?;
+        let events = notifications::read(&mut connection, &skipped)?;
+        drop(connection);
         let source = if self.replace || target.is_empty()? {
             report::note("waiting for a snapshot from Redis");
             let (link, position, snapshot) = retry(patience, || source::download(&endpoint))?;
@@ -94,6 +98,7 @@ impl Import {
             };
             Source::start(endpoint, link, &target.state.position, patience)
         };
+        notifications::write(&mut target, &events)?;
         Follower::new(source, target, skipped).run(self.cutover)
     }
 }
