@@ -498,6 +498,13 @@ impl Register {
                 "the management nodes can only be changed with `twofold node add` and `remove`".into(),
             );
         }
+        // Its certificate would stay valid. Refusing that is final, whereas the next leader's file may have the node again.
+        let is_omitted = |id: &&NodeId| present.has_node(**id) && !config.has_node(**id);
+        if let Some(id) = present.certificates.presented.keys().find(is_omitted) {
+            return Some(format!(
+                "node {id} has a certificate, so it can only be removed with `twofold node remove`"
+            ));
+        }
         if self.view().number == ViewNumber(0) {
             return None;
         }
@@ -518,6 +525,9 @@ impl Register {
         let Some(present) = present else { return false };
         *present =
             ClusterConfig { version: next.version.max(present.version + 1), ..present.with_nodes_of(next) };
+        for (node, _) in next.certificates.presented.iter().filter(|(_, (at, _))| at.port == 0) {
+            certificates::vacate(&mut present.certificates, *node);
+        }
         true
     }
 

@@ -10,6 +10,7 @@ use twofold_proto::{
 use super::{enroll, revise};
 use crate::{
     config::{self, MANAGEMENT_NODES_MAX, NODE_ID_MAX, canonical_host},
+    register::certificates,
     status::name,
 };
 
@@ -101,7 +102,7 @@ impl NodeChange {
             NodeChange::Replace(id, location) => {
                 let kind = kind_of(config, *id)?;
                 let address = place(&mut next, *id, location, Vec::new())?;
-                if next == revise(config) {
+                if next == revise(config) && !certificates::vacate(&mut next.certificates, *id) {
                     return Err(format!("{} is already at {address}", name(config, *id)));
                 }
                 (*id, kind, format!("was moved to {address}"))

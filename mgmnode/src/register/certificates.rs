@@ -14,10 +14,14 @@ fn address_of(config: &ClusterConfig, node: NodeId) -> Option<Address> {
         .find_map(|((id, ..), (.., address))| (id == node).then_some(address))
 }
 
+/// Makes a node's next certificate count as that of a new host, even at the same address. Returns false if the node has had none.
+pub(crate) fn vacate(certificates: &mut Certificates, node: NodeId) -> bool {
+    certificates.presented.get_mut(&node).map(|(address, _)| address.port = 0).is_some()
+}
+
 /// The record after a node has presented `id` at `address`, or `None` if that changes nothing.
 ///
-/// A new certificate at the same address is a renewal, and retires nothing. Neither does a node that a file merely omits: the next
-/// leader's file may have it again, and a refusal is final.
+/// A new certificate at the same address is a renewal, and retires nothing.
 pub(crate) fn observe(
     config: &ClusterConfig,
     node: NodeId,
@@ -108,12 +112,30 @@ mod tests {
     }
 
     #[test]
-    fn renewals_omissions_and_moves_with_the_certificate_refuse_nothing() {
+    fn a_file_cannot_remove_a_node_that_has_a_certificate() {
+        let file = config::read("", FILE.rsplit_once("[[api]]").unwrap().0).unwrap();
+        assert!(Cluster::new().0.config_of(&file).unwrap_err().contains("`twofold node remove`"));
+    }
+
+    #[test]
+    fn a_new_host_can_have_the_same_address() {
+        let mut cluster = Cluster::new();
+        for node in [11, 21] {
+            assert_eq!(cluster.refused(), [0; 0]);
+            cluster.change(&NodeChange::Replace(
+                NodeId(node),
+                Location { host: "a".into(), ..Location::default() },
+            ));
+            cluster.present(node, 3);
+        }
+        assert_eq!(cluster.refused(), [1]);
+    }
+
+    #[test]
+    fn renewals_and_moves_with_the_certificate_refuse_nothing() {
         let mut cluster = Cluster::new();
         cluster.present(12, 3);
         cluster.present(22, 4);
-        cluster.read(FILE.rsplit_once("[[api]]").unwrap().0);
-        cluster.present(12, 3);
         cluster.replace(11);
         cluster.replace(21);
         cluster.present(11, 1);

@@ -435,5 +435,13 @@ def test_the_cluster_refuses_the_certificates_of_replaced_and_removed_nodes():
     eventually(lambda: is_ready(WITH_TLS))
     assert not any(accepts(dead_host)) and all(accepts(renewed))
 
+    dead_host = shutil.copytree(CERTS / "api2", DIR / "same address")
+    processes["api2"].terminate()
+    processes["api2"].wait()
+    eventually(lambda: twofold(*WITH_TLS, "node", "replace", "api2", "--host", "127.0.0.1").returncode == 0)
+    succeeds("certs", "--dir", CERTS, "add", "api2")
+    start("api2", ["--tls", CERTS / "api2"])
+    eventually(lambda: not any(accepts(dead_host)))
+
 
 suite.run(sys.modules[__name__])
