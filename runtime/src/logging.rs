@@ -80,7 +80,6 @@ pub fn init_node(format: Format, filter: &str) -> Result<(), ExitCode> {
         );
         return Err(ExitCode::from(crate::EXIT_DO_NOT_RESTART));
     }
-    crate::recorder::install();
     crate::panics::install();
     Ok(())
 }

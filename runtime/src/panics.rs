@@ -7,11 +7,13 @@ use std::{
     cell::Cell,
     fmt::Debug,
     future::poll_fn,
+    io::{self, Write},
     panic::{self, AssertUnwindSafe, PanicHookInfo},
     pin::Pin,
     process,
     sync::atomic::{AtomicU64, Ordering},
     task::Poll,
+    thread,
 };
 
 use twofold_proto::{
@@ -19,7 +21,7 @@ use twofold_proto::{
     figure::{Figure, FigureKind},
 };
 
-/// The most bytes of a panic's message that are logged. It can quote a request.
+/// The most bytes of a panic's message that are logged.
 const MESSAGE_MAX: usize = 1024;
 
 static CONTAINED: AtomicU64 = AtomicU64::new(0);
@@ -38,28 +40,48 @@ impl From<Panicked> for Error {
     }
 }
 
-/// Makes a panic in any thread run the hooks that are installed so far, and then abort the process. A contained panic is logged and
-/// counted instead. Call it once, after [`crate::recorder::install`].
+/// Makes a panic in any thread report itself and the [flight recorder](crate::recorder), and then abort the process. A contained
+/// panic is logged and counted instead. It replaces the hooks that are installed so far, because the usual one prints any message.
 pub fn install() {
-    let report = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
+    panic::set_hook(Box::new(|panic| {
         if IS_CONTAINING.get() {
             return log(panic);
         }
-        report(panic);
+        let (thread, backtrace) = (thread::current(), backtrace().map(|trace| trace.to_string()));
+        // There is nowhere else to report that stderr is gone.
+        _ = write!(
+            io::stderr(),
+            "thread '{}' panicked at {}:\n{}\n{}",
+            thread.name().unwrap_or("<unnamed>"),
+            panic.location().map(ToString::to_string).unwrap_or_default(),
+            message(panic),
+            backtrace.unwrap_or_default(),
+        );
+        crate::recorder::report();
         process::abort();
     }));
 }
 
+/// Only a literal is certain to quote no row or request.
+fn message<'p>(panic: &'p PanicHookInfo<'_>) -> &'p str {
+    if !panic.payload().is::<&str>() && !tracing::enabled!(tracing::Level::DEBUG) {
+        return "the message can contain values; a node logs it with --log info,twofold_runtime::panics=debug";
+    }
+    let message = panic.payload_as_str().unwrap_or_default();
+    &message[..message.floor_char_boundary(MESSAGE_MAX)]
+}
+
+fn backtrace() -> Option<Backtrace> {
+    Some(Backtrace::capture()).filter(|trace| trace.status() == BacktraceStatus::Captured)
+}
+
 fn log(panic: &PanicHookInfo<'_>) {
     CONTAINED.fetch_add(1, Ordering::Relaxed);
-    let message = panic.payload_as_str().unwrap_or_default();
-    let backtrace = Some(Backtrace::capture()).filter(|trace| trace.status() == BacktraceStatus::Captured);
+    let (message, backtrace) = (message(panic), backtrace());
     tracing::error!(
         location = panic.location().map(tracing::field::display),
         backtrace = backtrace.map(tracing::field::display),
-        "a request panicked and was abandoned: {}",
-        &message[..message.floor_char_boundary(MESSAGE_MAX)],
+        "a request panicked and was abandoned: {message}",
     );
 }
 

@@ -101,14 +101,19 @@ pub fn install() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         usual(info);
-        let inputs = last_inputs();
-        if !inputs.is_empty() {
-            let thread = thread::current();
-            let name = thread.name().unwrap_or("<unnamed>");
-            // There is nowhere else to tell that stderr is gone.
-            let _ = write!(std::io::stderr().lock(), "last inputs of thread {name}, oldest first:\n{inputs}");
-        }
+        report();
     }));
+}
+
+/// Writes the last inputs of this thread to stderr.
+pub(crate) fn report() {
+    let inputs = last_inputs();
+    if !inputs.is_empty() {
+        let thread = thread::current();
+        let name = thread.name().unwrap_or("<unnamed>");
+        // There is nowhere else to tell that stderr is gone.
+        let _ = write!(std::io::stderr().lock(), "last inputs of thread {name}, oldest first:\n{inputs}");
+    }
 }
 
 #[cfg(test)]

@@ -30,7 +30,6 @@ fn run_child(name: &str) -> Output {
 #[test]
 fn only_an_uncontained_panic_aborts_the_process() {
     if env::var_os(PANIC).is_some() {
-        recorder::install();
         panics::install();
         assert!(panics::catch(|| panic!("contained")).is_err());
         return panic_at_a_frame();

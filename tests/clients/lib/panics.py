@@ -75,6 +75,7 @@ def contains(count):
             before = node("api1")["pid"], panics() + count, log("api1").count("a request panicked") + count
             test()
             assert (node("api1")["pid"], panics(), log("api1").count("a request panicked")) == before
+            assert MARKER not in log("api1")
             assert run(connect(), "SELECT k, n FROM t FOR UPDATE") == (("a", 0),)
 
         return checked
@@ -197,6 +198,7 @@ def test_a_panic_of_the_cluster_client_ends_the_process_and_the_angel_restarts_i
     eventually(lambda: node("api1")["pid"] != former["pid"] and serves())
     assert node("api1")["angel_pid"] == former["angel_pid"]
     assert "last inputs of thread api" in log("api1") and "SIGABRT" in log("api1")
+    assert "panicked at runtime/src/panics.rs" in log("api1") and "panic-in-client" not in log("api1")
 
 
 def test_a_management_node_is_restarted_after_a_crash():
