@@ -78,6 +78,8 @@ pub(crate) struct Principal {
     pub durability: Option<Durability>,
     pub watch: AccountWatch,
     pub signer: Signer,
+    /// Whether it is another Unix user without a password, who may use only the plain data of Redis and memcached.
+    pub is_guest: bool,
 }
 
 impl Principal {
@@ -155,7 +157,15 @@ impl Access {
         let identity = Identity::root();
         let signer = self.auth.token_key.signer(&identity.account, 0).trusting();
         let (share, watch) = (Share::default(), AccountWatch::default());
-        Principal { identity, share, handle: self.handle.clone(), durability: None, watch, signer }
+        Principal {
+            identity,
+            share,
+            handle: self.handle.clone(),
+            durability: None,
+            watch,
+            signer,
+            is_guest: false,
+        }
     }
 
     /// Authenticates a client. The result follows later changes of the account, and charges memory to `connection`.

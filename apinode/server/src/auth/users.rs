@@ -85,6 +85,7 @@ pub(super) async fn identify(
     let signer = auth.token_key.signer(&user.account, user.id);
     let signer = if is_silent && user.grants.all { signer.trusting() } else { signer };
     Ok(Principal {
+        is_guest: is_guest && way.origin == Origin::OtherUser && user.password.is_none(),
         identity: Identity { said, grants: user.default_grants(), account: user.account },
         share,
         handle: handle.clone(),

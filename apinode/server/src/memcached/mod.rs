@@ -196,8 +196,8 @@ impl Server {
 
 /// How operations on items are written, or why they cannot be.
 type Bound = Result<Rc<Keyspace>, Error>;
-/// The same by what may be used.
-type Keyspaces = BTreeMap<Arc<Grants>, Bound>;
+/// The same by what may be used, for others and for [guests](Principal::is_guest).
+type Keyspaces = [BTreeMap<Arc<Grants>, Bound>; 2];
 
 /// What the connections of one thread share.
 struct Thread {
@@ -305,7 +305,7 @@ impl Thread {
                 return Ok(None);
             }
             let tables = self.handle.tables().newest();
-            let items = self.items_in(&tables, &identity);
+            let items = self.items(&tables, &identity, known.is_guest);
             let step = connection.step(self.handle.cluster_time(), items.as_deref());
             // An idle connection must not keep an old catalog alive.
             let tables = matches!(step, Step::Execute(_)).then_some(tables);
@@ -389,28 +389,30 @@ impl Thread {
         }
     }
 
-    /// The tables that somebody may use, as far as they are known now.
-    fn items(&self, identity: &Identity) -> Bound {
-        self.items_in(&self.handle.tables().newest(), identity)
-    }
-
-    fn items_in(&self, tables: &Arc<Tables>, identity: &Identity) -> Bound {
+    /// The tables that somebody may use.
+    fn items(&self, tables: &Arc<Tables>, identity: &Identity, is_guest: bool) -> Bound {
         let mut items = self.items.borrow_mut();
         if !Arc::ptr_eq(&items.0, tables) {
-            *items = (tables.clone(), BTreeMap::new());
+            *items = (tables.clone(), Keyspaces::default());
         }
-        if let Some(bound) = items.1.get(&identity.grants).filter(|bound| bound.is_ok()) {
+        let keyspaces = &mut items.1[usize::from(is_guest)];
+        if let Some(bound) = keyspaces.get(&identity.grants).filter(|bound| bound.is_ok()) {
             return bound.clone();
         }
         let permitted = Permitted { tables, identity };
         // A user of mapped tables needs no privilege on the table of unprefixed keys.
         let uses_prefixes = tables.prefixes.iter().any(|prefix| permit(identity, &prefix.table).is_ok());
-        let table = |name: &str| {
-            if uses_prefixes && name == item::TABLE { tables.table(name) } else { permitted.table(name) }
+        let table = |name: &str| match name == item::TABLE {
+            true if uses_prefixes => tables.table(name),
+            false if is_guest => {
+                let text = "authentication required for other Unix users than the API node's";
+                Err(Error::new(ErrorCode::AccessDenied, text))
+            }
+            _ => permitted.table(name),
         };
         let bound = Keyspace::new(&tables.prefixes, table)
             .map(|keyspace| Rc::new(keyspace.restricted(|name| held(identity, name))));
-        items.1.insert(identity.grants.clone(), bound.clone());
+        keyspaces.insert(identity.grants.clone(), bound.clone());
         bound
     }
 
@@ -599,7 +601,7 @@ impl Thread {
     }
 
     async fn flush_all(&self, identity: &Identity, at: ClusterTime) -> Result<(), Error> {
-        let schema = self.items(identity)?.own().schema().clone();
+        let schema = self.items(&self.handle.tables().newest(), identity, false)?.own().schema().clone();
         require(identity, &schema.name, Privilege::Delete)?;
         flush::at(&self.handle, schema, at).await
     }
