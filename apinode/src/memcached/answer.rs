@@ -3,7 +3,7 @@
 use std::{borrow::Cow, ops::Range};
 
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::Error,
     ids::Version,
     operation::{ResultCode, ResultRef, ReturnedRow},
     time::ClusterTime,
@@ -14,7 +14,7 @@ use twofold_proto::{
 use super::{
     command::Verb,
     counters::Counters,
-    item::{Shape, join},
+    item::{Shape, join, unreadable},
     mark::Mark,
     meta_answer::{Held, MetaEntry},
 };
@@ -239,9 +239,9 @@ impl Answers {
             return;
         }
         let start = self.out.len();
-        if self.append_value(key, cas, shape, &result).is_err() {
+        if let Err(problem) = self.append_value(key, cas, shape, &result) {
             self.out.truncate(start);
-            self.fail_get(server_error(&Error::new(ErrorCode::Internal, "the stored item is malformed")));
+            self.fail_get(format!("SERVER_ERROR {}", unreadable(problem)));
         }
     }
 

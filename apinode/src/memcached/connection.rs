@@ -183,6 +183,7 @@ impl Connection {
         if self.closing {
             return Step::Close;
         }
+        self.batch.builder.now = now;
         if self.input.first() == Some(&REQUEST_MAGIC) && self.parser == Parser::default() {
             (self.is_binary, self.parser) = (true, Parser::between_commands());
         }

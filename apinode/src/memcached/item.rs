@@ -2,7 +2,11 @@
 
 use std::{borrow::Cow, io::Write, sync::Arc};
 
-use twofold_expr::{domain, types::SqlType};
+use twofold_expr::{
+    defaults::{current_time, updated_columns},
+    domain,
+    types::{Computed, Declared, SqlType},
+};
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
@@ -26,6 +30,8 @@ use crate::sql::privilege::Privileges;
 pub const TABLE: &str = twofold_sql::runner::MEMCACHED_TABLE;
 /// What stands between the columns of a value.
 const SEPARATOR: u8 = b'|';
+const AMBIGUOUS: Malformed =
+    Malformed("a column contains the separator |, which would shift the value's parts");
 /// An exptime above this, in seconds, is a date: 30 days.
 const RELATIVE_MAX: i64 = 60 * 60 * 24 * 30;
 
@@ -55,6 +61,11 @@ pub fn expiry(exptime: i64, now: ClusterTime) -> ClusterTime {
     }
 }
 
+/// CURRENT_TIMESTAMP in a column of this type.
+pub(super) fn time_value(now: ClusterTime, sql_type: SqlType) -> ValueRef<'static> {
+    current_time(now.0 as i64 * 1000, sql_type)
+}
+
 /// Which columns before the value's a row that was asked for has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shape {
@@ -82,6 +93,10 @@ pub struct Items {
     columns: Vec<u8>,
     /// Flags and value.
     without_mark: Vec<u8>,
+    /// The other columns with ON UPDATE CURRENT_TIMESTAMP.
+    pub(super) updated: Vec<(u16, SqlType)>,
+    /// Another column whose value in a new row only SQL can supply.
+    computed: Option<u16>,
     /// The user's privileges on the table.
     pub(super) privileges: Privileges,
 }
@@ -184,14 +199,18 @@ impl Items {
         }
         let ours =
             |index: u16| index == key || [flags, mark].contains(&Some(index)) || values.contains(&index);
-        let without_default = schema
-            .columns
-            .iter()
-            .enumerate()
-            .find(|(index, column)| !ours(*index as u16) && column.unsaid_value().is_none());
-        if let Some((_, column)) = without_default {
-            return Err(wrong(format!("needs a default for column `{}`", column.name)));
+        let declared: Vec<_> =
+            (0..schema.columns.len()).map(|index| Declared::of(schema.column(index))).collect();
+        let mut others = (0..).zip(&declared).filter(|(index, _)| !ours(*index));
+        let lacks_default = |(index, declared): &(u16, &Declared)| {
+            !declared.default_now && schema.columns[usize::from(*index)].unsaid_value().is_none()
+        };
+        if let Some((index, _)) = others.clone().find(lacks_default) {
+            return Err(wrong(format!("needs a default for column `{}`", schema.column(index).name)));
         }
+        let computed = others.find(|(_, it)| it.auto_increment || it.computed == Some(Computed::Default));
+        let (computed, updated) =
+            (computed.map(|(index, _)| index), updated_columns(&declared, &[key], ours).collect());
         let binary = |index| matches!(column_type(index), ColumnType::Binary { .. });
         let plain = prefix == 0 && binary(key) && values.len() == 1 && binary(values[0]);
         let list = |mark: Option<u16>| {
@@ -208,6 +227,8 @@ impl Items {
             without_mark,
             schema,
             values,
+            updated,
+            computed,
             privileges: Privileges::TABLE,
         })
     }
@@ -297,6 +318,28 @@ impl Items {
         })
     }
 
+    /// Whether a command can create a row.
+    ///
+    /// # Errors
+    /// Why not.
+    pub(super) fn check_insert(&self) -> Result<(), Box<str>> {
+        let Some(index) = self.computed else { return Ok(()) };
+        let (table, column) = (&self.schema.name, &self.schema.column(index).name);
+        Err(format!(
+            "CLIENT_ERROR table `{table}`: cannot compute the default of column `{column}`; map the column, or use replace"
+        )
+        .into())
+    }
+
+    /// The value that a new row has in a column that is not mapped.
+    pub(super) fn omitted(&self, index: u16, now: ClusterTime) -> ValueRef<'_> {
+        let declared = Declared::of(self.schema.column(index));
+        match declared.default_now {
+            true => time_value(now, declared.sql_type),
+            false => self.schema.columns[usize::from(index)].unsaid_value().unwrap_or(ValueRef::Null),
+        }
+    }
+
     /// What of a value goes into a column; `None`: the column is none of a value's. The value has been checked.
     pub(super) fn column_value<'v>(&self, index: u16, value: &'v [u8]) -> Option<ValueRef<'v>> {
         if self.plain {
@@ -362,7 +405,7 @@ impl Items {
 /// The values of a row's columns as the value of an item. `joined` is where it is put together, if it has to be.
 ///
 /// # Errors
-/// The first of the values.
+/// The first of the values, or that one of several contains the separator.
 // On the way of every get.
 #[inline(always)]
 pub(super) fn join<'a>(
@@ -386,11 +429,21 @@ fn join_texts<'a>(
 ) -> Result<(), Malformed> {
     joined.clear();
     print(first, joined);
+    let mut separators = 0;
     for other in others {
         joined.push(SEPARATOR);
         print(&other?, joined);
+        separators += 1;
+    }
+    if separators > 0 && joined.iter().filter(|&&byte| byte == SEPARATOR).count() > separators {
+        return Err(AMBIGUOUS);
     }
     Ok(())
+}
+
+/// The text of the error for a row that cannot be read as an item.
+pub(super) fn unreadable(problem: Malformed) -> &'static str {
+    if problem == AMBIGUOUS { problem.0 } else { "the stored item is malformed" }
 }
 
 fn print(value: &ValueRef<'_>, out: &mut Vec<u8>) {

@@ -13,7 +13,7 @@ use twofold_proto::{
 
 use super::{
     answer::{APPLIED, Answers, Found, Outcome, is_out_of_memory, number, parse, refused},
-    item::{Shape, expiry},
+    item::{Shape, expiry, unreadable},
     mark::Mark,
     meta::{Meta, MetaVerb, Mode},
 };
@@ -172,8 +172,9 @@ impl Answers {
         let mut joined = Vec::new();
         let row = result.before.or(result.after);
         let found = row.map(|row| Found::read(&result, Some(row), entry.shape, &mut joined)).transpose();
-        let Ok(found) = found else {
-            return self.last_word("SERVER_ERROR the stored item is malformed");
+        let found = match found {
+            Ok(found) => found,
+            Err(problem) => return self.last_word(&format!("SERVER_ERROR {}", unreadable(problem))),
         };
         let then = match entry.verb {
             MetaVerb::Get => self.meta_get(&asked, memo, &result, found),

@@ -15,7 +15,7 @@ use twofold_proto::{
 
 use super::{
     command::Verb,
-    item::Items,
+    item::{Items, time_value},
     mark::{MARK_MAX, Mark, has_unique},
 };
 use crate::{request::Operations, sql::privilege::Privileges};
@@ -70,6 +70,8 @@ pub(super) type Built = Result<(), Box<str>>;
 pub(super) struct Builder {
     /// What was written.
     pub operations: Operations,
+    /// For CURRENT_TIMESTAMP.
+    pub now: ClusterTime,
     // Kept for their capacity.
     row: Vec<u8>,
     body: Vec<u8>,
@@ -104,6 +106,7 @@ impl Builder {
         let mut assignments = std::mem::take(&mut self.row);
         assignments.clear();
         assign(&mut assignments);
+        assign_times(row.items, self.now, &mut assignments);
         let body = BodyRef {
             conditions: conditions.filter(),
             expiry,
@@ -166,16 +169,17 @@ impl Builder {
         let mut body = BodyRef { conditions: conditions.filter(), expiry: item.expiry, ..BodyRef::default() };
         let kind = match verb {
             Verb::Set | Verb::Add => {
-                item.encode_row(row, &mut new);
+                row.items.check_insert()?;
+                item.encode_row(row, self.now, &mut new);
                 body.row = Some(&new);
                 if verb == Verb::Set && row.items.has_other_columns() {
-                    item.encode_assignments(row.items, verb, &mut assignments);
+                    item.encode_assignments(row.items, verb, self.now, &mut assignments);
                     body.assignments = Some(Assignments(&assignments));
                 }
                 if verb == Verb::Set { OperationKind::Write } else { OperationKind::Insert }
             }
             Verb::Replace | Verb::Cas(_) | Verb::Append | Verb::Prepend => {
-                item.encode_assignments(row.items, verb, &mut new);
+                item.encode_assignments(row.items, verb, self.now, &mut new);
                 body.assignments = Some(Assignments(&new));
                 OperationKind::Update
             }
@@ -235,7 +239,7 @@ impl Conditions {
 }
 
 impl Item<'_> {
-    fn encode_row(&self, Row { items, key, .. }: Row<'_>, out: &mut Vec<u8>) {
+    fn encode_row(&self, Row { items, key, .. }: Row<'_>, now: ClusterTime, out: &mut Vec<u8>) {
         let mut buffer = [0; MARK_MAX];
         let mark = self.mark.value(&mut buffer);
         let value_of = |column: u16| {
@@ -248,9 +252,7 @@ impl Item<'_> {
                     None if items.schema().primary_key == [other] => {
                         ValueRef::from(items.schema().column(other).collator.text_of_key(key))
                     }
-                    None => {
-                        items.schema().columns[usize::from(other)].unsaid_value().unwrap_or(ValueRef::Null)
-                    }
+                    None => items.omitted(other, now),
                 },
             })
         };
@@ -258,7 +260,7 @@ impl Item<'_> {
             .expect("an item fits the table that was checked for it");
     }
 
-    fn encode_assignments(&self, items: &Items, verb: Verb, out: &mut Vec<u8>) {
+    fn encode_assignments(&self, items: &Items, verb: Verb, now: ClusterTime, out: &mut Vec<u8>) {
         let changes = |value| match verb {
             Verb::Append => Change::Append(value),
             Verb::Prepend => Change::Prepend(value),
@@ -274,6 +276,13 @@ impl Item<'_> {
             }
         }
         assign_mark(items, self.mark, out);
+        assign_times(items, now, out);
+    }
+}
+
+fn assign_times(items: &Items, now: ClusterTime, out: &mut Vec<u8>) {
+    for &(column, sql_type) in &items.updated {
+        Assignment { column, change: Change::Set(time_value(now, sql_type)) }.encode(out);
     }
 }
 

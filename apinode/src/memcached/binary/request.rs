@@ -7,7 +7,7 @@ use crate::{
     memcached::{
         answer::{APPLIED, Answers, Found, Outcome, is_out_of_memory, parse, refused},
         command::{Verb, signed, unsigned},
-        item::{self, Shape, expiry},
+        item::{self, Shape, expiry, unreadable},
         mark::Mark,
         operations::{Builder, Built, Conditions, Item, Row, Told},
     },
@@ -166,8 +166,7 @@ impl Request {
             .before
             .or(result.after)
             .map(|row| Found::read(&result, Some(row), self.shape, &mut joined));
-        let (found, code) =
-            (found.transpose().map_err(|_| "the stored item is malformed")?, result.head.code);
+        let (found, code) = (found.transpose().map_err(unreadable)?, result.head.code);
         if matches!(self.phase, Phase::First) {
             self.count(code, answers);
         }
