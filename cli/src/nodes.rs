@@ -49,7 +49,7 @@ pub enum Command {
         /// Node name (such as api2) or ID.
         node: String,
     },
-    /// Gives a stopped or failed node another address. It keeps its ID, its name and any omitted ports.
+    /// Moves a stopped or failed node to another host. It keeps its ID, its name and any omitted ports.
     Replace {
         /// Node name (such as data1) or ID.
         node: String,
