@@ -46,9 +46,6 @@ events! {
     XgroupDelconsumer "xgroup-delconsumer" 't',
 }
 
-/// The letters of `notify-keyspace-events`, in the order in which Redis reports them. `A` stands for the first ten.
-pub const LETTERS: &str = "g$lshzxetdnKE";
-
 impl Event {
     pub fn of_code(code: u8) -> Option<Event> {
         EVENTS.get(usize::from(code)).map(|(event, ..)| *event)

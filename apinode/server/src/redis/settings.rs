@@ -13,7 +13,7 @@ use tokio::{
 };
 use twofold_apinode::redis::{INTERNAL, Stop, Transaction};
 use twofold_proto::format::ClusterVersion;
-use twofold_redis::{event::LETTERS, rdb::Format, resp::Reply};
+use twofold_redis::{rdb::Format, resp::Reply};
 
 use super::Thread;
 
@@ -29,7 +29,8 @@ const PROPAGATION: Duration = Duration::from_millis(250);
 /// A connection does not wait longer for the first reading.
 const LOAD_WAIT: Duration = Duration::from_secs(5);
 
-/// The bits of `A`.
+/// The letters of `notify-keyspace-events`, in the order in which Redis reports them. `A` stands for the first ten.
+const LETTERS: &str = "g$lshzxetdnKE";
 const ALL_CLASSES: u32 = (1 << 10) - 1;
 
 /// The value of `notify-keyspace-events`, with a bit for each letter.

@@ -1,6 +1,6 @@
 //! Carries the setting for keyspace notifications, which replication omits.
 
-use twofold_redis::{event::LETTERS, resp::Reply};
+use twofold_redis::{event::Event, resp::Reply};
 
 use super::{
     skipped::{Skipped, lacks},
@@ -24,8 +24,11 @@ pub fn read(source: &mut Connection, skipped: &Skipped) -> Result<String> {
         Err(Stop::Refused(problem)) => return skipped.omit(NAME, &problem).map(|()| String::new()),
         letters => letters?,
     };
-    let (known, others): (String, String) =
-        letters.chars().partition(|&letter| letter == 'A' || LETTERS.contains(letter));
+    // These name all classes, the two kinds of channel, and the events of modules.
+    let is_known = |&letter: &char| {
+        "AKEd".contains(letter) || (0..).map_while(Event::of_code).any(|event| event.class() == letter)
+    };
+    let (known, others): (String, String) = letters.chars().partition(is_known);
     if !others.is_empty() {
         skipped.omit(&format!("`{others}` of {NAME}"), &lacks("these events"))?;
     }
