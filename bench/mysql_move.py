@@ -202,7 +202,7 @@ def main() -> None:
         )
         cluster = [options.programs / "twofold", "cluster"]
         stack.callback(run, *cluster, "stop")
-        run(*cluster, "start", "--offset", options.offset, "--api-nodes=2", "--sql-profile=innodb")
+        run(*cluster, "start", "--offset", options.offset, "--api-nodes=2")
         run(options.programs / "twofold", "config", "set", "data_memory", "2GiB")
         run(options.programs / "twofold", "config", "set", "durability", "memory")
         {"move": move, "log": log}[options.part](options, Path(directory), stack)
