@@ -203,19 +203,13 @@ impl<'a> Text<'a> {
     }
 }
 
-/// A line of SHOW CREATE TABLE as text. MariaDB prints the default of a binary column as raw bytes.
-fn with_hexadecimal_default(line: &[u8]) -> Option<String> {
-    const CLAUSE: &[u8] = b" DEFAULT '";
-    if let Ok(text) = str::from_utf8(line) {
-        return Some(text.into());
-    }
-    let start = memchr::memmem::find(line, CLAUSE)? + CLAUSE.len();
-    let (mut text, mut value, mut rest) =
-        (str::from_utf8(&line[..start - 1]).ok()?.to_owned(), Vec::new(), &line[start..]);
+/// The value of the string at the start, and what follows it.
+fn split_string(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let (mut value, mut rest) = (Vec::new(), &text[1..]);
     loop {
         let (byte, length) = match *rest {
             [b'\'', b'\'', ..] => (b'\'', 2),
-            [b'\'', ..] => break,
+            [b'\'', ..] => return Some((value, &rest[1..])),
             [b'\\', b'0', ..] => (0, 2),
             [b'\\', b'n', ..] => (b'\n', 2),
             [b'\\', b'r', ..] => (b'\r', 2),
@@ -225,17 +219,35 @@ fn with_hexadecimal_default(line: &[u8]) -> Option<String> {
         value.push(byte);
         rest = &rest[length..];
     }
-    put_bytes(&value, &mut text);
-    Some(text + str::from_utf8(&rest[1..]).ok()?)
+}
+
+/// SHOW CREATE TABLE as text. MariaDB prints the default of a binary column as raw bytes, and MySQL the strings of expressions.
+fn with_hexadecimal_strings(shown: &[u8]) -> Option<String> {
+    if let Ok(text) = str::from_utf8(shown) {
+        return Some(text.into());
+    }
+    let (mut text, mut rest) = (String::new(), shown);
+    while let Some(&first) = rest.first() {
+        let (value, after) = match first {
+            b'\'' => split_string(rest).map(|(value, after)| (Some(value), after))?,
+            b'`' => (None, &rest[memchr::memchr(b'`', &rest[1..])? + 2..]),
+            _ => (None, &rest[memchr::memchr2(b'\'', b'`', rest).unwrap_or(rest.len())..]),
+        };
+        match str::from_utf8(&rest[..rest.len() - after.len()]) {
+            Ok(part) => text += part,
+            Err(_) => {
+                text += if text.ends_with(' ') { "" } else { " " };
+                put_bytes(&value?, &mut text);
+            }
+        }
+        rest = after;
+    }
+    Some(text)
 }
 
 /// The result of SHOW CREATE TABLE or DATABASE, as it must be run here; `None` if it is not text.
 pub fn shown_definition(shown: &[u8], is_mariadb: bool) -> Option<String> {
-    let text = shown
-        .split(|byte| *byte == b'\n')
-        .map(with_hexadecimal_default)
-        .collect::<Option<Vec<_>>>()?
-        .join("\n");
+    let text = with_hexadecimal_strings(shown)?;
     let words = words(&text, "", is_mariadb);
     let mut result = Text::new(&text, &words);
     if is_mariadb {

@@ -12,7 +12,7 @@ use twofold_mysql::{
     Error, Result,
     inbound::{
         Console as _, Scope,
-        check::{Level, check},
+        check::{Exceptions, Level, check},
         cutover::Cutover,
         import::Import,
         link,
@@ -76,10 +76,19 @@ struct Jobs {
 }
 
 #[derive(Args)]
-struct Globals {
+struct Differences {
     /// Do not give the cluster the source's time zone, isolation level, SQL mode and other global variables
     #[arg(long)]
     keep_globals: bool,
+    /// Only warn about the definitions and settings of the source that the cluster would lack
+    #[arg(long)]
+    skip_unsupported: bool,
+}
+
+impl Differences {
+    fn exceptions(&self) -> Exceptions {
+        Exceptions { keeps_globals: self.keep_globals, skips_unsupported: self.skip_unsupported }
+    }
 }
 
 #[derive(Subcommand)]
@@ -94,7 +103,7 @@ enum Command {
         #[arg(long)]
         no_follow: bool,
         #[command(flatten)]
-        globals: Globals,
+        differences: Differences,
     },
     /// Copies tables, rows, views, stored programs and events from one snapshot
     Import {
@@ -109,7 +118,7 @@ enum Command {
         #[arg(long)]
         accounts: bool,
         #[command(flatten)]
-        globals: Globals,
+        differences: Differences,
         #[command(flatten)]
         link: Link,
         #[command(flatten)]
@@ -138,6 +147,9 @@ enum Command {
         /// Leave the source's read_only alone, because you have stopped the writers of these databases
         #[arg(long)]
         keep_source_writable: bool,
+        /// Confirm that you have stopped the writers that read_only does not stop, at MariaDB or at the primary of a replica
+        #[arg(long)]
+        writers_stopped: bool,
         /// Give up if the link has not caught up after this many seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
         timeout: u32,
@@ -148,7 +160,7 @@ enum Command {
         #[arg(long)]
         no_verify: bool,
         #[command(flatten)]
-        globals: Globals,
+        differences: Differences,
         #[command(flatten)]
         jobs: Jobs,
     },
@@ -242,10 +254,10 @@ impl Command {
     async fn run(self, console: &Console, keys: &Keys) -> Result<bool> {
         let handle = &console.handle;
         match self {
-            Command::Check { from, databases, no_follow, globals } => {
+            Command::Check { from, databases, no_follow, differences } => {
                 let (settings, scope) = from.with_scope(databases)?;
                 let mut findings =
-                    check(console, &settings, &scope, !no_follow, globals.keep_globals).await?.0;
+                    check(console, &settings, &scope, !no_follow, differences.exceptions()).await?.0;
                 console.progress.clear();
                 findings.sort_by_key(|(level, _)| *level);
                 for (level, text) in &findings {
@@ -259,7 +271,7 @@ impl Command {
                 );
                 return Ok(count(Level::Problem) == 0);
             }
-            Command::Import { from, databases, follow, accounts, globals, link, jobs } => {
+            Command::Import { from, databases, follow, accounts, differences, link, jobs } => {
                 let (settings, scope) = from.with_scope(databases)?;
                 let (follow, jobs) =
                     (follow.then(|| encrypted(&settings, keys)).transpose()?, jobs.jobs.into());
@@ -269,7 +281,7 @@ impl Command {
                     scope,
                     follow,
                     has_accounts: accounts,
-                    keeps_globals: globals.keep_globals,
+                    exceptions: differences.exceptions(),
                     jobs,
                 }
                 .run(console)
@@ -305,17 +317,19 @@ impl Command {
                 link,
                 way_back,
                 keep_source_writable,
+                writers_stopped,
                 timeout,
                 max_pause,
                 no_verify,
-                globals,
+                differences,
                 jobs,
             } => {
                 let cutover = Cutover {
                     name: &link.name,
                     settings: &from.or_stored(handle, &link.name, keys).await?,
-                    keeps_globals: globals.keep_globals,
+                    exceptions: differences.exceptions(),
                     stops_writes: !keep_source_writable,
+                    are_writers_stopped: writers_stopped,
                     way_back: way_back.map(|address| (address.host, address.port)),
                     timeout: Duration::from_secs(timeout.into()),
                     pause_max: Duration::from_secs(max_pause.into()),

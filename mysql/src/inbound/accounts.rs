@@ -71,10 +71,12 @@ pub(super) enum Followed {
     Copied { password: Option<u64>, rights: u64 },
 }
 
-struct Account {
+pub(super) struct Account {
     hash: Option<String>,
     /// Its clauses of ALTER USER.
     options: String,
+    /// Whether only the lack of the source's conditions for a login makes it locked here.
+    is_restricted: bool,
     grants: Vec<String>,
     default_roles: Vec<String>,
 }
@@ -83,21 +85,41 @@ fn digest(text: &str) -> u64 {
     u128::from_le_bytes(KeyHash::of(text.as_bytes()).0) as u64
 }
 
-fn name_in(row: &[String]) -> String {
+/// The quoted name of the account with this user and host.
+pub(super) fn name_in(row: &[String]) -> String {
     format!("{}@{}", literal(&row[0]), literal(&row[1].to_lowercase()))
 }
 
-/// All accounts but `root` and the server's own. From MariaDB, it omits roles and locked accounts.
-async fn list(source: &mut Source) -> Result<BTreeMap<String, Account>> {
+/// The accounts of this cluster, by their quoted names.
+pub(super) async fn existing(session: &mut (dyn Session + 'static)) -> Result<BTreeSet<String>> {
+    // The table is created with the first other account, and lists root only once that is altered.
+    let rows = match session.rows("SELECT user, host FROM mysql.user").await {
+        Err(error) if error.number == NO_SUCH_TABLE => Vec::new(),
+        other => other?,
+    };
+    Ok(rows.iter().map(|row| name_in(row)).chain(["'root'@'localhost'".into()]).collect())
+}
+
+/// All accounts but `root` and the server's own. From MariaDB, it omits roles.
+pub(super) async fn list(source: &mut Source) -> Result<BTreeMap<String, Account>> {
+    // The last three values are: it needs TLS, it is locked, and its logins have a condition that Twofold lacks.
     let query = match source.is_mariadb {
         true => {
             "SELECT user, host, JSON_VALUE(priv, '$.plugin'), JSON_VALUE(priv, '$.authentication_string'), \
-             JSON_VALUE(priv, '$.ssl_type') > 0, 0 FROM mysql.global_priv \
-             WHERE JSON_VALUE(priv, '$.is_role') IS NULL AND NOT JSON_CONTAINS(priv, '{\"account_locked\": true}')"
+             JSON_VALUE(priv, '$.ssl_type') > 0 OR @@require_secure_transport, \
+             JSON_CONTAINS(priv, '{\"account_locked\": true}'), \
+             JSON_VALUE(priv, '$.ssl_type') > 1 OR JSON_VALUE(priv, '$.password_last_changed') = 0 \
+             OR COALESCE(NULLIF(JSON_VALUE(priv, '$.password_lifetime'), -1), @@default_password_lifetime) > 0 \
+             OR @@max_password_errors < 4294967295 \
+             FROM mysql.global_priv WHERE JSON_VALUE(priv, '$.is_role') IS NULL AND user <> 'mariadb.sys'"
         }
         false => {
-            "SELECT user, host, plugin, authentication_string, ssl_type <> '', account_locked = 'Y' FROM mysql.user \
-             WHERE account_locked = 'N' OR user NOT LIKE 'mysql.%'"
+            "SELECT user, host, plugin, authentication_string, ssl_type <> '' OR @@require_secure_transport, \
+             account_locked = 'Y', ssl_type NOT IN ('', 'ANY') OR password_expired = 'Y' \
+             OR COALESCE(password_lifetime, @@default_password_lifetime) > 0 \
+             OR JSON_LENGTH(user_attributes, '$.multi_factor_authentication') > 0 \
+             OR JSON_EXTRACT(user_attributes, '$.Password_locking.failed_login_attempts') > 0 \
+             FROM mysql.user WHERE account_locked = 'N' OR user NOT LIKE 'mysql.%'"
         }
     };
     // MySQL 5.7 and MariaDB lack this table.
@@ -116,11 +138,13 @@ async fn list(source: &mut Source) -> Result<BTreeMap<String, Account>> {
             Err(error) if error.number == NO_SUCH_GRANT => continue,
             grants => grants?.concat(),
         };
-        let (tls, lock) =
-            (if row[4] == "1" { "SSL" } else { "NONE" }, if row[5] == "1" { "LOCK" } else { "UNLOCK" });
+        let [needs_tls, is_locked, is_restricted] = [4, 5, 6].map(|at| row[at] == "1");
+        let tls = if needs_tls { "SSL" } else { "NONE" };
+        let lock = if is_locked || is_restricted { "LOCK" } else { "UNLOCK" };
         let account = Account {
             hash: Some(row[3].clone()).filter(|hash| row[2] == NATIVE && hash.starts_with('*')),
             options: format!("REQUIRE {tls} ACCOUNT {lock}"),
+            is_restricted: is_restricted && !is_locked,
             // MariaDB prints the password's hash there.
             grants: grants.iter().map(|line| line.replace(&row[3], "")).collect(),
             default_roles: roles
@@ -147,8 +171,7 @@ pub(super) async fn follow(
         None => Ok(()),
     };
     let (accounts, session) = (list(source).await?, &mut *writer(console).await?);
-    let own: BTreeSet<_> =
-        session.rows("SELECT user, host FROM mysql.user").await?.iter().map(|row| name_in(row)).collect();
+    let own = existing(session).await?;
     let known = origin.accounts.get_or_insert_default();
     for name in accounts.keys() {
         known.entry(name.clone()).or_insert_with(|| match own.contains(name) {
@@ -223,7 +246,7 @@ async fn set_password(
     for verb in ["CREATE USER IF NOT EXISTS", "ALTER USER"] {
         session.execute(format!("{verb} {name} IDENTIFIED BY {password} {}", account.options)).await?;
     }
-    if account.hash.is_none() && account.options.ends_with("UNLOCK") {
+    if account.hash.is_none() && (account.is_restricted || account.options.ends_with("UNLOCK")) {
         console.warn(&format!(
             "account {name} has no {NATIVE} hash to copy; set its password with ALTER USER {name} IDENTIFIED BY '…'"
         ));
@@ -239,6 +262,12 @@ async fn set_rights(
     is_mariadb: bool,
 ) -> Result<()> {
     session.execute(format!("ALTER USER {name} {}", account.options)).await?;
+    if account.is_restricted {
+        console.warn(&format!(
+            "account {name} is locked here, because Twofold lacks its client certificate, second factor, password expiry or \
+             limit on failed logins; to admit it without that, run ALTER USER {name} ACCOUNT UNLOCK"
+        ));
+    }
     session.execute(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {name}")).await?;
     for line in session.rows(format!("SHOW GRANTS FOR {name}")).await?.concat() {
         let roles = line

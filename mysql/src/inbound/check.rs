@@ -4,20 +4,22 @@ mod definitions;
 mod server;
 mod values;
 
-use twofold_binlog::object::Kind;
+use std::fmt::Display;
+
+use twofold_binlog::object::{Kind, Object};
 use twofold_client::handle::Handle;
 use twofold_stream::host;
 
 pub(super) use self::definitions::definers;
 use super::{
-    Console, Scope, events,
+    Console, Scope,
     globals::Changes,
     inventory::{self, SourceTable},
     link::State,
     objects::{self, Definition},
     source::{Settings, Source},
 };
-use crate::Result;
+use crate::{Error, Result};
 
 /// The share of `data_memory` that rows should leave free is a fifth.
 const MEMORY_MARGIN: f64 = 1.25;
@@ -38,9 +40,36 @@ pub enum Level {
 pub struct Findings(pub Vec<(Level, String)>);
 
 impl Findings {
-    fn add(&mut self, level: Level, text: impl Into<String>) {
+    pub(super) fn add(&mut self, level: Level, text: impl Into<String>) {
         self.0.push((level, text.into()));
     }
+
+    /// Adds something that the cluster would lack, and that the application may depend on.
+    pub(super) fn add_unsupported(&mut self, subject: &Subject<'_>, text: impl Display) {
+        match subject.exceptions.skips_unsupported {
+            true => self.add(Level::Warning, text.to_string()),
+            false => self.add(Level::Problem, format!("{text}; to go on anyway, specify --skip-unsupported")),
+        }
+    }
+
+    /// Prints the warnings. If there are problems, it fails with them and with their `outcome`.
+    pub(super) fn report(self, console: &dyn Console, outcome: &str) -> Result<()> {
+        let of = |wanted| self.0.iter().filter(move |(level, _)| *level == wanted).map(|(_, text)| &**text);
+        of(Level::Warning).for_each(|text| console.warn(text));
+        match &of(Level::Problem).collect::<Vec<_>>()[..] {
+            [] => Ok(()),
+            problems => Err(Error::new(format!("{outcome}:\n  {}", problems.join("\n  ")))),
+        }
+    }
+}
+
+/// What the user allows to differ from the source.
+#[derive(Clone, Copy)]
+pub struct Exceptions {
+    /// The cluster's global variables stay as they are.
+    pub keeps_globals: bool,
+    /// Definitions and settings that cannot be carried over only cause warnings.
+    pub skips_unsupported: bool,
 }
 
 /// What is to be moved.
@@ -48,7 +77,7 @@ pub(super) struct Subject<'a> {
     pub scope: &'a Scope,
     pub databases: &'a [String],
     pub follows: bool,
-    pub keeps_globals: bool,
+    pub exceptions: Exceptions,
 }
 
 /// Runs all checks. This reads every row at the source.
@@ -57,13 +86,13 @@ pub async fn check(
     settings: &Settings,
     scope: &Scope,
     follows: bool,
-    keeps_globals: bool,
+    exceptions: Exceptions,
 ) -> Result<Findings> {
     let (handle, mut source) = (console.handle(), Source::open(settings).await?);
     let databases = inventory::databases(&mut source, scope).await?;
     let tables = inventory::tables(&mut source, &databases).await?;
     let definitions = objects::of_source(&mut source, &databases, |_| true).await?;
-    let subject = Subject { scope, databases: &databases, follows, keeps_globals };
+    let subject = Subject { scope, databases: &databases, follows, exceptions };
     let mut findings = Findings::default();
     let tls = if source.has_tls { "with TLS" } else { "without TLS" };
     findings.add(Level::Note, format!("the source is version {}, connected {tls}", source.version));
@@ -96,13 +125,14 @@ pub async fn check(
 }
 
 /// Checks the settings and privileges of both sides. `link` names a link whose unfinished copy is to be replaced.
+/// Returns the global variables that the cluster must get.
 pub(super) async fn settings(
     console: &dyn Console,
     source: &mut Source,
     subject: &Subject<'_>,
     link: Option<&str>,
     findings: &mut Findings,
-) -> Result<()> {
+) -> Result<Changes> {
     if let Scope::Named(names) = subject.scope {
         for name in names.iter().filter(|name| !subject.databases.contains(name)) {
             findings.add(
@@ -115,14 +145,12 @@ pub(super) async fn settings(
     }
     server::check(source, subject, findings).await?;
     check_target(console.handle(), subject, link, findings).await?;
-    compare_behavior(console, source, subject, findings).await?;
-    for name in events::hidden_in(source, subject.databases).await? {
-        findings.add(
-            Level::Warning,
-            format!("the user cannot see the events of database `{name}`, so none is copied; grant EVENT"),
-        );
+    if !console.handle().tables().newest().sql_settings().has_mysql_rules() {
+        let text =
+            "locking and JSON text would differ from the source's; run `twofold upgrade finalize` first";
+        findings.add(Level::Problem, text);
     }
-    Ok(())
+    Changes::find(console, source, subject, findings).await
 }
 
 /// Checks the source's tables and other objects, without reading their rows.
@@ -134,12 +162,17 @@ pub(super) fn objects(
     definitions: &[Definition],
     findings: &mut Findings,
 ) -> definitions::Schemas {
-    for table in tables.iter().filter(|table| table.engine != "InnoDB") {
-        let text = format!(
-            "table `{}` uses {}, which has no snapshots; nothing may write it during the copy",
-            table.name, table.engine
+    for SourceTable { name, engine, .. } in tables.iter().filter(|table| table.engine != "InnoDB") {
+        findings.add(
+            Level::Note,
+            format!("table `{name}` uses {engine}, so its writers wait while it is copied"),
         );
-        findings.add(Level::Warning, text);
+        let own = definitions.iter().filter(|definition| definition.object == Object::table(name));
+        if own.flat_map(|definition| definition.words(is_mariadb)).any(|word| word.is("FULLTEXT")) {
+            let text =
+                format!("table `{name}` has the full-text rules of {engine}, and Twofold those of InnoDB");
+            findings.add_unsupported(subject, text);
+        }
     }
     for event in definitions.iter().filter(|definition| definition.object.kind == Kind::Event) {
         let text = format!(
@@ -184,32 +217,6 @@ async fn check_target(
             }
             None => {}
         }
-    }
-    Ok(())
-}
-
-/// Compares the defaults that an application's sessions get.
-async fn compare_behavior(
-    console: &dyn Console,
-    source: &mut Source,
-    subject: &Subject<'_>,
-    findings: &mut Findings,
-) -> Result<()> {
-    if !console.handle().tables().newest().sql_settings().has_mysql_rules() {
-        let text =
-            "locking and JSON text would differ from the source's; run `twofold upgrade finalize` first";
-        findings.add(Level::Problem, text);
-    }
-    if subject.keeps_globals {
-        return Ok(());
-    }
-    match Changes::find(console, source, subject.databases).await {
-        Ok(Changes(changes)) if changes.is_empty() => {}
-        Ok(Changes(changes)) => {
-            findings.add(Level::Note, format!("the import runs SET GLOBAL {}", changes.join(", ")))
-        }
-        Err(error) if error.is_temporary => return Err(error),
-        Err(error) => findings.add(Level::Problem, error.text),
     }
     Ok(())
 }

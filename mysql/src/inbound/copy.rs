@@ -1,4 +1,6 @@
 //! Copies rows. Readers turn ranges of the source's tables into INSERT statements, and writers run those.
+//!
+//! The tables get their names once all are complete, so that nobody reads a part of one.
 
 use std::{
     cell::{Cell, RefCell},
@@ -10,15 +12,20 @@ use std::{
 use futures_util::future::{try_join, try_join_all};
 use mysql_async::prelude::Queryable;
 use tokio::sync::{Mutex, mpsc};
-use twofold_binlog::table::Table;
+use twofold_binlog::{
+    object::Kind,
+    table::{Table, qualified},
+};
 use twofold_proto::{ids::PartitionId, schema::Schema};
 use twofold_sql::{bind::TableName, parse::text::quoted, types::SqlType};
 
 use super::{
-    Console, Session,
+    Console, Session, WRITER_SETTINGS,
     batcher::{Batcher, Rows},
-    inventory::SourceTable,
+    inventory::{Server, SourceTable},
     link::superseded,
+    objects::{self, Definition},
+    snapshot::Snapshots,
     source::{Source, cells},
     values::{Partitioner, put_row, select},
     writer,
@@ -31,6 +38,8 @@ const RANGE_ROWS: u64 = 250_000;
 const HELD_BYTES: usize = 8 << 20;
 const WRITE_ATTEMPTS: u32 = 60;
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
+/// Begins the name of a table while it is being filled.
+pub(super) const STAGING_PREFIX: &str = "#twofold-copy-";
 const INSERT: &str = "INSERT";
 const ALL: &str = " WHERE TRUE";
 
@@ -50,18 +59,62 @@ struct Batch<'a> {
     rows: u64,
 }
 
-/// Copies the tables from the readers' snapshots, and returns the number of rows once they are on disk.
+/// Creates the objects, and fills the tables from the snapshots. Returns the number of rows once they are on disk, and a message for
+/// each view or event that does not load.
 ///
-/// `staged` has the names of the tables that take their rows here, where those differ. `fence` is a locking query that must find a row in each transaction, so that an applier that has been replaced writes nothing.
+/// An applier specifies its generation, and a locking query that must find a row in each transaction, so that it writes nothing once
+/// it has been replaced.
 pub(super) async fn copy(
     console: &dyn Console,
-    mut readers: Vec<Source>,
+    session: Server<'_>,
+    snapshots: &mut Snapshots,
+    definitions: &[Definition],
     tables: &[SourceTable],
+    applier: Option<(u64, &str)>,
+) -> Result<(u64, Vec<String>)> {
+    let (generation, fence) =
+        (applier.map_or(0, |(generation, _)| generation), applier.map(|(_, fence)| fence));
+    let staging = |(table, at): (&SourceTable, usize)| {
+        (
+            table.name.clone(),
+            TableName { table: format!("{STAGING_PREFIX}{generation}-{at}"), ..table.name.clone() },
+        )
+    };
+    let staged: BTreeMap<_, _> = tables.iter().zip(0..).map(staging).collect();
+    let (first, last) = definitions.split_at(definitions.partition_point(|it| it.object.kind <= Kind::Table));
+    let first = first.iter().filter_map(|it| match it.object.kind {
+        Kind::Table => Some(it.renamed(staged.get(&it.object.name)?)),
+        _ => Some(it.clone()),
+    });
+    objects::create_all(console, session, &first.collect::<Vec<_>>()).await?;
+    // The handle's catalog is as new as the session's after this.
+    twofold_stream::host::patch(console.handle(), |_| Ok(())).await?;
+    let (mut rows, mut tables) = (0, Vec::from_iter(tables));
+    // Another connection could queue behind the writers that wait for these locks.
+    if let Some(locker) = snapshots.locker.take() {
+        let locked: Vec<_> = tables.extract_if(.., |table| table.engine != "InnoDB").collect();
+        rows += copy_rows(console, vec![locker], &locked, &staged, fence).await?;
+    }
+    rows += copy_rows(console, std::mem::take(&mut snapshots.readers), &tables, &staged, fence).await?;
+    if !staged.is_empty() {
+        let renames =
+            staged.iter().map(|(name, staged)| format!("{} TO {}", qualified(staged), qualified(name)));
+        session.execute(WRITER_SETTINGS).await?;
+        session.execute(format!("RENAME TABLE {}", renames.collect::<Vec<_>>().join(", "))).await?;
+    }
+    Ok((rows, objects::create_all(console, session, last).await?))
+}
+
+/// `staged` has the names of the tables that take the rows here.
+async fn copy_rows(
+    console: &dyn Console,
+    mut readers: Vec<Source>,
+    tables: &[&SourceTable],
     staged: &BTreeMap<TableName, TableName>,
     fence: Option<&str>,
 ) -> Result<u64> {
-    let copied = |table: &SourceTable| {
-        let name = staged.get(&table.name).unwrap_or(&table.name);
+    let copied = |table: &&SourceTable| {
+        let name = &staged[&table.name];
         let schema = console.handle().tables().newest().table(&name.catalog())?.clone();
         let mut original = Table::new(schema.def());
         original.name = table.name.clone();
@@ -206,11 +259,11 @@ async fn write(
 async fn check_counts(console: &dyn Console, all: &[Copied]) -> Result<()> {
     twofold_stream::feed::head(console.handle()).await?;
     let mut session = crate::inbound::open(console).await?;
-    for Copied { table, rows, .. } in all.iter().filter(|copied| copied.rows.get() > 0) {
+    for Copied { table, original, rows, .. } in all.iter().filter(|copied| copied.rows.get() > 0) {
         let found = session.rows(format!("SELECT COUNT(*) FROM {table}")).await?.concat().concat();
         if found != rows.get().to_string() {
             return Err(Error::new(format!(
-                "table {table} has {found} rows instead of {}, because nodes have failed during the copy; run the import again",
+                "table {original} has {found} rows instead of {}, because nodes have failed during the copy; run the import again",
                 rows.get()
             )));
         }

@@ -10,7 +10,9 @@ use twofold_stream::{feed, replication::sources};
 
 use super::{
     Console, Session, accounts,
+    apply::has_changes,
     channels::{Channel, WAY_BACK},
+    check::{Exceptions, Findings, Level, Subject},
     events::Enabled,
     globals, inventory,
     link::{self, State},
@@ -27,6 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QUOTED_MAX: usize = 20;
 /// The source's writes are stopped only once the link catches up within this time.
 const LAG_MAX: Duration = Duration::from_millis(700);
+/// Where `read_only` does not stop every writer, the databases must go without a change for this long.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+const REFUSED: &str = "the cutover has not begun";
 
 /// The options of `twofold mysql cutover`.
 pub struct Cutover<'a> {
@@ -36,10 +41,12 @@ pub struct Cutover<'a> {
     pub settings: &'a Settings,
     /// Whether to make the source read-only. Otherwise the user has stopped its writers.
     pub stops_writes: bool,
+    /// Whether the user has stopped the writers that `read_only` does not stop.
+    pub are_writers_stopped: bool,
     /// The host and the SQL port of an API node, from which the source is to replicate afterwards.
     pub way_back: Option<(String, u16)>,
-    /// Whether to leave the cluster's global variables as they are.
-    pub keeps_globals: bool,
+    /// What may differ from the source.
+    pub exceptions: Exceptions,
     /// The longest wait for the link to catch up.
     pub timeout: Duration,
     /// The longest pause, after which the source becomes writable again.
@@ -71,35 +78,37 @@ impl Cutover<'_> {
         origin.check_server(&mut source, &applied).await?;
         source.execute(&format!("SET lock_wait_timeout = {}", self.pause_max.as_secs().max(1))).await?;
         let mut session = writer(console).await?;
-        match Channel::list(&mut source).await? {
-            Some(channels) => {
-                channels.iter().filter(|channel| channel.name() != WAY_BACK).for_each(|channel| {
-                    console.warn(&format!(
-                        "the source is a replica of {}, whose writers you must have stopped",
-                        channel.primary()
-                    ));
-                })
-            }
-            None => console.warn(
-                "the user cannot see whether the source is a replica; if it is, it must have caught up",
-            ),
+        let gap = gap_of_read_only(&mut source).await?;
+        if let Some(gap) = gap.as_ref().filter(|_| self.stops_writes && !self.are_writers_stopped) {
+            return Err(Error::new(format!("{REFUSED}: {gap}, and specify --writers-stopped")));
         }
+        let (first, began) = (source.position().await?, Instant::now());
         self.catch_up(console, &mut source, &mut *session).await?;
-        self.verify(console).await?;
-        if !self.keeps_globals {
-            let databases = self.databases(console).await?;
-            globals::Changes::find(console, &mut source, &databases).await?.apply(console).await?;
+        let (scope, databases) = (origin.scope(), self.databases(console).await?);
+        let subject =
+            Subject { scope: &scope, databases: &databases, follows: true, exceptions: self.exceptions };
+        let mut findings = Findings::default();
+        self.verify(console, &subject, &mut findings).await?;
+        let globals = globals::Changes::find(console, &mut source, &subject, &mut findings).await?;
+        let events = Enabled::read(&mut source, &mut *session, &subject, &mut findings).await?;
+        if events.are_running() && !self.stops_writes {
+            let text = "the source would go on running its events; disable them there, and enable them here afterwards";
+            findings.add(Level::Problem, text);
         }
+        std::mem::take(&mut findings).report(console, REFUSED)?;
+        globals.apply(console).await?;
         let way_back = match &self.way_back {
-            Some(address) => {
-                Some(WayBack::prepare(console, &mut source, &mut *session, address, &origin).await?)
-            }
+            Some(address) => Some(
+                WayBack::prepare(console, &mut source, &mut *session, address, &origin, self.stops_writes)
+                    .await?,
+            ),
             None => None,
         };
         *has_idle_channel = way_back.is_some();
         self.catch_up(console, &mut source, &mut *session).await?;
 
-        let events = Enabled::read(console, &mut source, &self.databases(console).await?).await?;
+        // They can have changed during that wait.
+        let events = Enabled::read(&mut source, &mut *session, &subject, &mut Findings::default()).await?;
         let switch = if source.is_mariadb { "read_only" } else { "super_read_only" };
         let mut stop = format!("SET GLOBAL {switch} = ON");
         let mut restore = format!(
@@ -121,9 +130,19 @@ impl Cutover<'_> {
         }
         let drain = async {
             await_primaries(&mut source, async || Ok(())).await?;
-            let end = source.position().await?;
+            let (end, ended) = (source.position().await?, Instant::now());
             link::await_settled(handle, name, &end, async || Ok(())).await?;
             self.advance_counters(console, &mut source, &mut *session).await?;
+            if gap.is_some() || !self.stops_writes {
+                let quiet = if first.has_reached(&end) { began } else { ended }.elapsed();
+                tokio::time::sleep(QUIET_TIME.min(self.pause_max / 2).saturating_sub(quiet)).await;
+                await_primaries(&mut source, async || Ok(())).await?;
+            }
+            if has_changes(handle, self.settings, &mut source, scope.clone(), &end).await? {
+                return Err(Error::new(
+                    "the source still takes writes for these databases; stop their writers",
+                ));
+            }
             if let Some(way_back) = &way_back {
                 way_back.record(handle).await?;
                 way_back.lock_resent(&mut *session).await?;
@@ -157,7 +176,7 @@ impl Cutover<'_> {
         if origin.accounts.is_some()
             && let Err(error) = accounts::follow(console, &mut source, None, &mut origin).await
         {
-            console.warn(&format!("cannot compare the accounts once more: {error}"));
+            findings.add(Level::Problem, format!("the accounts may differ from the source's: {error}"));
         }
         if let Some(way_back) = &way_back
             && let Err(error) = way_back.resend(console, &mut *session).await
@@ -167,40 +186,48 @@ impl Cutover<'_> {
             ));
             session = writer(console).await?;
         }
-        events.enable(console, &mut *session).await;
-        if events.are_running() && !self.stops_writes {
-            console.warn("the source still runs its events; disable them there");
-        }
+        events.enable(console, &mut *session, &subject, &mut findings).await;
 
-        if self.stops_writes
-            && !source.is_mariadb
-            && source.execute("SET PERSIST super_read_only = ON").await.is_ok()
+        if self.stops_writes && !source.is_mariadb {
+            match source.execute("SET PERSIST super_read_only = ON").await {
+                Ok(()) => console.note("the source is read-only"),
+                Err(error) => findings.add(
+                    Level::Problem,
+                    format!(
+                        "the source is read-only until it restarts ({error}); set {switch} in its option file"
+                    ),
+                ),
+            }
+        }
+        match has_changes(handle, self.settings, &mut source, scope.clone(), &end).await {
+            Ok(false) => {}
+            Ok(true) => findings.add(
+                Level::Problem,
+                format!("the cluster lacks writes that the source has logged after {end}"),
+            ),
+            Err(error) => {
+                findings.add(Level::Problem, format!("the source may have taken writes after {end}: {error}"))
+            }
+        }
+        if let Some(way_back) = way_back
+            && let Err(error) = way_back.start(console, &mut source, epoch).await
         {
-            console.note("the source is read-only, also after a restart");
-        } else if self.stops_writes {
-            let exempt = if source.is_mariadb { ", except for administrators" } else { "" };
-            console.note(&format!("the source is read-only until it restarts{exempt}; set {switch} in its option file to keep that"));
+            findings.add(Level::Problem, format!("the way back has not started: {error}"));
         }
-        if !end.has_reached(&source.position().await?) {
-            console.warn(&format!(
-                "the source has logged further writes after {end}, which were not applied here"
-            ));
-        }
-        match way_back {
-            Some(way_back) => way_back
-                .start(console, &mut source, epoch)
-                .await
-                .map_err(|error| error.within("the cutover is complete, but not the way back")),
-            None => Ok(()),
-        }
+        findings.report(console, "the cutover is complete, but")
     }
 
     async fn databases(&self, console: &dyn Console) -> Result<Vec<String>> {
         Ok(State::read(console.handle(), self.name).await?.origin.databases.into_iter().collect())
     }
 
-    /// Compares both sides, unless that was done since the last schema change. Only lost or wrong rows stop the cutover.
-    async fn verify(&self, console: &dyn Console) -> Result<()> {
+    /// Compares both sides, unless that was done since the last schema change.
+    async fn verify(
+        &self,
+        console: &dyn Console,
+        subject: &Subject<'_>,
+        findings: &mut Findings,
+    ) -> Result<()> {
         let is_verified = Marks::read(console.handle(), self.name).await?.is_verified;
         let Some(jobs) = self.verify_jobs.filter(|_| !is_verified) else { return Ok(()) };
         let verified = verify(console, self.name, self.settings, jobs).await.map_err(|error| {
@@ -208,7 +235,7 @@ impl Cutover<'_> {
                 "cannot compare both sides: {error}; nothing was changed, and --no-verify skips this step"
             ))
         })?;
-        verified.wrong_definitions.iter().for_each(|line| console.warn(line));
+        verified.wrong_definitions.iter().for_each(|line| findings.add_unsupported(subject, line));
         console.note(&verified.summary());
         match &verified.wrong_rows[..] {
             [] => Ok(()),
@@ -265,6 +292,26 @@ impl Cutover<'_> {
         }
         Ok(())
     }
+}
+
+/// Why `read_only` would not keep out all writes, with the remedy.
+async fn gap_of_read_only(source: &mut Source) -> Result<Option<String>> {
+    let channels = Channel::list(source).await?;
+    let channel = channels.iter().flatten().find(|channel| channel.name() != WAY_BACK);
+    let gaps = [
+        channel.map(|channel| {
+            format!("the source is a replica of {}; stop the writers and events there", channel.primary())
+        }),
+        channels
+            .is_none()
+            .then(|| "the user cannot see whether the source is a replica; if so, let it catch up".into()),
+        (!source.variable("group_replication_group_name").await?.is_empty())
+            .then(|| "the source is in a replication group; stop the writers of the other members".into()),
+        source.is_mariadb.then(|| "MariaDB's read_only exempts administrators; stop such writers".into()),
+        (source.variable("persisted_globals_load").await? != "ON")
+            .then(|| "read_only ends when the source restarts; add it to its option file".into()),
+    ];
+    Ok(gaps.into_iter().flatten().reduce(|all, gap: String| format!("{all}; {gap}")))
 }
 
 /// If the source is itself a replica, waits until it has applied what it has received. `meanwhile` can end the wait with an error.

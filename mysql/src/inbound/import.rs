@@ -8,9 +8,9 @@ use twofold_stream::replication::link as links;
 
 use super::{
     Console, Scope, accounts,
-    check::{self, Findings, Level, Subject},
+    check::{self, Exceptions, Findings, Subject},
     copy::copy,
-    globals, inventory,
+    inventory,
     link::{self, Origin, State},
     objects,
     snapshot::Snapshots,
@@ -18,6 +18,8 @@ use super::{
     writer,
 };
 use crate::{Error, Result};
+
+const REFUSED: &str = "nothing was imported";
 
 /// The options of `twofold mysql import`.
 pub struct Import<'a> {
@@ -31,8 +33,8 @@ pub struct Import<'a> {
     pub follow: Option<Vec<u8>>,
     /// Whether to copy accounts.
     pub has_accounts: bool,
-    /// Whether to leave the cluster's global variables as they are.
-    pub keeps_globals: bool,
+    /// What may differ from the source.
+    pub exceptions: Exceptions,
     /// The number of connections on each side.
     pub jobs: usize,
 }
@@ -42,16 +44,20 @@ impl Import<'_> {
     pub async fn run(self, console: &dyn Console) -> Result<()> {
         let (handle, start, follows) = (console.handle(), Instant::now(), self.follow.is_some());
         crate::check_version(handle, "moving in from MySQL")?;
-        let abandoned = self.abandoned_databases(console).await?;
+        let abandoned = self.abandoned(console).await?;
         let (mut source, mut findings) = (Source::open(self.settings).await?, Findings::default());
         let databases = inventory::databases(&mut source, &self.scope).await?;
         let subject =
-            Subject { scope: &self.scope, databases: &databases, follows, keeps_globals: self.keeps_globals };
-        check::settings(console, &mut source, &subject, Some(self.name), &mut findings).await?;
-        report(console, std::mem::take(&mut findings))?;
+            Subject { scope: &self.scope, databases: &databases, follows, exceptions: self.exceptions };
+        let globals = check::settings(console, &mut source, &subject, Some(self.name), &mut findings).await?;
+        std::mem::take(&mut findings).report(console, REFUSED)?;
+        if self.has_accounts {
+            let listed = accounts::list(&mut source).await;
+            listed.map_err(|error| error.within(format_args!("{REFUSED}: cannot read the accounts")))?;
+        }
 
-        let Snapshots { readers, position, blocker: _blocker, blocks_schema_changes } =
-            Snapshots::open(console, self.settings, &self.scope, self.jobs, follows).await?;
+        let mut snapshots =
+            Snapshots::open(console, self.settings, &self.scope, self.jobs, follows, |_| true).await?;
         if inventory::databases(&mut source, &self.scope).await? != databases {
             return Err(Error::new(
                 "a database was just created or dropped at the source; run the import again",
@@ -61,19 +67,20 @@ impl Import<'_> {
         let definitions = objects::of_source(&mut source, &databases, |_| true).await?;
         check::objects(handle, source.is_mariadb, &subject, &tables, &definitions, &mut findings);
         check::definers(console, &mut source, &definitions, self.has_accounts, &mut findings).await?;
-        report(console, findings)?;
+        std::mem::take(&mut findings).report(console, REFUSED)?;
 
         let mut session = writer(console).await?;
-        for name in abandoned.iter().chain(&databases) {
+        for name in abandoned.databases.iter().chain(&databases) {
             session.execute(format!("DROP DATABASE IF EXISTS {}", quoted(name))).await?;
         }
         let mut origin = Origin::new(self.scope == Scope::All, databases.iter().cloned().collect());
         origin.identify(&mut source).await?;
+        origin.accounts = abandoned.accounts.filter(|_| self.has_accounts);
         link::create(handle, self.name, &origin).await?;
-        objects::create_all(console, &mut *session, &definitions).await?;
-        // Its catalog is as new as the session's after this.
-        twofold_stream::host::patch(handle, |_| Ok(())).await?;
-        let rows = copy(console, readers, &tables, &Default::default(), None).await?;
+        let (rows, omitted) =
+            copy(console, &mut *session, &mut snapshots, &definitions, &tables, None).await?;
+        omitted.iter().for_each(|text| findings.add_unsupported(&subject, text));
+        findings.report(console, "the import is incomplete")?;
         let seconds = start.elapsed().as_secs_f64();
         console.note(&format!(
             "copied {rows} rows in {} tables of {} in {seconds:.1} s",
@@ -86,18 +93,16 @@ impl Import<'_> {
                 false => "the events are disabled; enable them with ALTER EVENT once the source no longer runs them",
             });
         }
-        if !self.keeps_globals {
-            globals::Changes::find(console, &mut source, &databases).await?.apply(console).await?;
-        }
+        globals.apply(console).await?;
         if self.has_accounts {
-            match accounts::follow(console, &mut source, Some(self.name), &mut origin).await {
-                Ok(count) => console.note(&format!("copied {count} accounts")),
-                Err(error) => console.warn(&format!("cannot copy the accounts: {error}")),
-            }
+            let copied = accounts::follow(console, &mut source, Some(self.name), &mut origin).await;
+            let count =
+                copied.map_err(|error| error.within("the import is incomplete: cannot copy the accounts"))?;
+            console.note(&format!("copied {count} accounts"));
         }
-        match position.zip(self.follow) {
+        match snapshots.position.take().zip(self.follow) {
             Some((position, settings)) => {
-                if !blocks_schema_changes {
+                if !snapshots.blocks_schema_changes {
                     origin.unblocked_until = Some(source.position().await?.encode());
                     link::set_origin(handle, self.name, &origin).await?;
                 }
@@ -112,8 +117,8 @@ impl Import<'_> {
         }
     }
 
-    /// The databases that an interrupted import under this name has left.
-    async fn abandoned_databases(&self, console: &dyn Console) -> Result<Vec<String>> {
+    /// The databases and accounts that an interrupted import under this name has left.
+    async fn abandoned(&self, console: &dyn Console) -> Result<Origin> {
         let (handle, name) = (console.handle(), self.name);
         let is_other =
             links::list(handle).await?.iter().any(|link| link.name == name && !link.is_from_mysql());
@@ -127,18 +132,9 @@ impl Import<'_> {
             ))),
             Some((_, state)) => {
                 link::create(handle, name, &state.origin).await?;
-                Ok(state.origin.databases.into_iter().collect())
+                Ok(state.origin)
             }
-            None => Ok(Vec::new()),
+            None => Ok(Origin::new(false, Default::default())),
         }
-    }
-}
-
-fn report(console: &dyn Console, findings: Findings) -> Result<()> {
-    let of = |wanted| findings.0.iter().filter(move |(level, _)| *level == wanted).map(|(_, text)| &**text);
-    of(Level::Warning).for_each(|text| console.warn(text));
-    match &of(Level::Problem).collect::<Vec<_>>()[..] {
-        [] => Ok(()),
-        problems => Err(Error::new(format!("nothing was imported:\n  {}", problems.join("\n  ")))),
     }
 }

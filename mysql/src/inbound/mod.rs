@@ -46,6 +46,11 @@ pub trait Session {
     /// Runs one statement, and returns the number of rows that it has affected.
     fn run<'a>(&'a mut self, sql: String, rows: RowSink<'a>) -> LocalBoxFuture<'a, Result<u64>>;
 
+    /// Whether the server is MySQL.
+    fn is_mysql(&self) -> bool {
+        false
+    }
+
     /// Whether the server is MariaDB.
     fn is_mariadb(&self) -> bool {
         false

@@ -20,7 +20,7 @@ use twofold_sql::{
 };
 
 use super::{
-    Cell, Console,
+    Cell, Console, globals,
     inventory::{self, Listed, Server},
     source::Source,
 };
@@ -51,8 +51,16 @@ impl Definition {
         let mut keep = |cells: &[Cell<'_>]| {
             row = cells.iter().map(|cell| cell.as_deref().unwrap_or_default().to_vec()).collect()
         };
+        // A conversion would put question marks into the strings of a table's expressions.
+        let is_raw = server.is_mysql() && object.kind == Kind::Table;
+        if is_raw {
+            server.execute("SET character_set_results = NULL").await?;
+        }
         let shown =
             server.run(format!("SHOW CREATE {} {}", object.kind.keyword(), object.quoted()), &mut keep).await;
+        if is_raw {
+            server.execute("SET character_set_results = utf8mb4").await?;
+        }
         let bytes = |at: usize| row.get(at).map_or(&[][..], |bytes: &Vec<u8>| bytes);
         let text = |at: usize| str::from_utf8(bytes(at)).ok().map(String::from);
         let (field, plain) =
@@ -73,6 +81,9 @@ impl Definition {
             }
             (_, Some(text)) if text.is_empty() => {
                 Err(Error::new("the user may not read its definition; grant SELECT on *.*"))
+            }
+            (_, Some(text)) if is_mariadb && object.kind == Kind::Table => {
+                Ok(with_exact_defaults(server, &object, text).await?)
             }
             (_, Some(text)) => Ok(text),
         };
@@ -195,6 +206,27 @@ impl Definition {
     }
 }
 
+/// MariaDB prints a question mark for an emoji in a column's default.
+async fn with_exact_defaults(server: Server<'_>, table: &Object, mut text: String) -> Result<String> {
+    let words = words(&text, "", true);
+    for at in (1..words.len()).rev().filter(|&at| words[at - 1].is("DEFAULT") && words[at].text.contains('?'))
+    {
+        let Some(column) = words[..at].iter().rfind(|word| text[..word.range.start].ends_with("\n  ")) else {
+            continue;
+        };
+        // This also works for a NOT NULL column of an empty table.
+        let (name, table) = (quoted(&column.text), table.quoted());
+        let query = format!(
+            "SELECT DEFAULT(t.{name}) FROM (SELECT 1) one LEFT JOIN (SELECT {name} FROM {table} LIMIT 0) t ON FALSE"
+        );
+        let value = server.rows(query).await?.concat().concat();
+        if value.chars().any(|character| character > '\u{ffff}') {
+            text.replace_range(words[at].range.clone(), &literal(&value));
+        }
+    }
+    Ok(text)
+}
+
 /// The text of SHOW CREATE EVENT, with the status DISABLE.
 fn disabled(text: &str) -> String {
     let words = words(text, "", false);
@@ -222,7 +254,7 @@ pub(super) async fn of(
     Ok(definitions)
 }
 
-/// Like [`of`], with the source's time zone SYSTEM as its present offset.
+/// Like [`of`], with a name for the source's time zone SYSTEM.
 pub(super) async fn of_source(
     source: &mut Source,
     databases: &[String],
@@ -234,8 +266,16 @@ pub(super) async fn of_source(
     let mut definitions =
         definitions.map_err(|error| error.within("cannot read the source's definitions"))?;
     reset?;
-    for definition in definitions.iter_mut().filter(|definition| definition.time_zone == "SYSTEM") {
-        definition.time_zone = source.system_offset("UNIX_TIMESTAMP()").await?;
+    let mut in_system_zone = definitions.iter_mut().filter(|it| it.time_zone == "SYSTEM").peekable();
+    if in_system_zone.peek().is_some() {
+        let zone = globals::time_zone_of(source, "SYSTEM".into(), "+00:00").await;
+        for definition in in_system_zone {
+            match &zone {
+                Ok(zone) => definition.time_zone.clone_from(zone),
+                Err(error) if error.is_temporary => return Err(error.clone()),
+                Err(error) => definition.statement = Err(error.clone()),
+            }
+        }
     }
     Ok(definitions)
 }
@@ -270,12 +310,12 @@ pub(super) fn databases_of<'a>(objects: impl IntoIterator<Item = &'a Object>) ->
     Vec::from_iter(objects.into_iter().map(|object| object.name.database.clone()).collect::<BTreeSet<_>>())
 }
 
-/// Creates objects. A view or an event that does not load only causes a warning.
+/// Creates objects. Returns a message for each view or event that does not load.
 pub(super) async fn create_all(
     console: &dyn Console,
     session: Server<'_>,
     definitions: &[Definition],
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let (mut left, mut done) = (definitions.iter().collect::<Vec<_>>(), 0);
     // A view can precede the views that it reads.
     loop {
@@ -293,10 +333,8 @@ pub(super) async fn create_all(
             console.progress("creating definitions", done, definitions.len() as u64);
         }
         if failed.len() == left.len() {
-            for (definition, error) in failed {
-                console.warn(&format!("{} was not copied: {error}", definition.object));
-            }
-            return Ok(());
+            let omitted = failed.iter().map(|(it, error)| format!("{} was not copied: {error}", it.object));
+            return Ok(omitted.collect());
         }
         left = failed.into_iter().map(|(definition, _)| definition).collect();
     }

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use twofold_binlog::{object::Kind, position::Position};
+use twofold_binlog::{object::Kind, position::Position, table::qualified};
+use twofold_sql::bind::TableName;
 
 use super::{
     Console, Scope, inventory,
@@ -18,6 +19,8 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// Connections with equal snapshots.
 pub(super) struct Snapshots {
     pub readers: Vec<Source>,
+    /// If there are copied tables whose engines have no snapshots, the connection that keeps out their writers.
+    pub locker: Option<Source>,
     /// `None` unless it was asked for.
     pub position: Option<Position>,
     /// The source's schema changes wait for as long as this connection lives. Reads and writes go on.
@@ -34,6 +37,7 @@ impl Snapshots {
         scope: &Scope,
         count: usize,
         has_position: bool,
+        is_copied: impl Fn(&TableName) -> bool,
     ) -> Result<Snapshots> {
         let mut readers = Vec::new();
         for _ in 0..count {
@@ -42,6 +46,13 @@ impl Snapshots {
             readers.push(reader);
         }
         let (mut holder, mut blocker) = (Source::open(settings).await?, Source::open(settings).await?);
+        let (databases, columns) =
+            (inventory::databases(&mut holder, scope).await?, "TABLE_SCHEMA, TABLE_NAME");
+        let others =
+            inventory::listed(&mut holder, columns, "TABLES", "AND ENGINE <> 'InnoDB'", &databases).await?;
+        let others = others.iter().map(|row| inventory::name_in(row)).filter(is_copied);
+        let locks: Vec<String> = others.map(|name| format!("{} READ", qualified(&name))).collect();
+        let mut locker = if locks.is_empty() { None } else { Some(Source::open(settings).await?) };
         let mut blocks_schema_changes = false;
         if blocker.is_mariadb {
             let statements = ["SET lock_wait_timeout = 120", "BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL"];
@@ -54,12 +65,19 @@ impl Snapshots {
             blocks_schema_changes =
                 block_schema_changes(console, &mut blocker, &[&wait, "LOCK INSTANCE FOR BACKUP"]).await?;
         }
+        if let Some(locker) = &mut locker {
+            locker.execute(&format!("SET lock_wait_timeout = {LOCK_WAIT_SECONDS}")).await?;
+            let locked = locker.execute(&format!("LOCK TABLES {}", locks.join(", "))).await;
+            locked.map_err(|error| {
+                error.within("cannot run LOCK TABLES for the tables that do not use InnoDB")
+            })?;
+        }
         for reader in &mut readers {
             reader.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
         }
         let position = if has_position { Some(holder.position().await?) } else { None };
         holder.execute("UNLOCK TABLES").await?;
-        Ok(Snapshots { readers, position, blocker, blocks_schema_changes })
+        Ok(Snapshots { readers, locker, position, blocker, blocks_schema_changes })
     }
 }
 

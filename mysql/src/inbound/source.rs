@@ -373,6 +373,10 @@ impl Session for Source {
         })
     }
 
+    fn is_mysql(&self) -> bool {
+        !self.is_mariadb
+    }
+
     fn is_mariadb(&self) -> bool {
         self.is_mariadb
     }

@@ -128,13 +128,15 @@ fn pattern(database: &str) -> String {
 }
 
 impl WayBack {
-    /// Does all that can fail for lack of a privilege or a connection, before the source's writes stop.
+    /// Does all that can fail for lack of a privilege or a connection, before the source's writes stop. `is_retired` is whether
+    /// the source stops serving its other databases too.
     pub async fn prepare(
         console: &dyn Console,
         source: &mut Source,
         session: &mut (dyn Session + 'static),
         (host, port): &(String, u16),
         origin: &Origin,
+        is_retired: bool,
     ) -> Result<WayBack> {
         let user = user_of(source).await?;
         let (account, password) = (format!("'{user}'@'%'"), literal(&random_password()?));
@@ -142,9 +144,16 @@ impl WayBack {
         let mut others = session.rows("SHOW DATABASES").await?.concat();
         others.retain(|name| !origin.databases.contains(name));
         others.extend((!others.iter().any(|name| name == "redis")).then(|| "redis".into()));
+        // The filter of `mysql` decides whether the old server locks accounts, which its other databases may still need.
         let (filter, patterns): (_, Vec<String>) = match origin.is_whole_server {
-            true => (IGNORE_FILTER, others.iter().map(|name| pattern(name)).collect()),
-            false => (DO_FILTER, origin.databases.iter().map(|name| pattern(name)).collect()),
+            true => (
+                IGNORE_FILTER,
+                others.iter().filter(|name| *name != "mysql").map(|name| pattern(name)).collect(),
+            ),
+            false => {
+                let names = origin.databases.iter().map(String::as_str).chain(is_retired.then_some("mysql"));
+                (DO_FILTER, names.map(pattern).collect())
+            }
         };
         let record = if console.handle().cluster_version() >= ClusterVersion::V24 {
             add_coverage(console.handle(), session, origin).await?;

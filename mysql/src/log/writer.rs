@@ -146,6 +146,7 @@ impl Writer<'_> {
                 Some(Route::Parts) if is_new => self.changes.add_part(&change)?,
                 Some(Route::Databases) if is_new => self.tables.databases.add(&change)?,
                 Some(Route::Counters) if is_new => self.counters.add(&change, self.epoch, &self.tables)?,
+                Some(Route::Accounts) if is_new => self.tables.add_account(&change)?,
                 Some(Route::Fill(table)) if table == change.image.table => {
                     self.tables.fill(table).add(&change)?
                 }
@@ -157,6 +158,7 @@ impl Writer<'_> {
     }
 
     async fn write_rows(&mut self) -> Result<()> {
+        self.tables.write_accounts(&mut self.output).await?;
         self.tables.write_databases(&mut self.output).await?;
         let changes = self.changes.take();
         if std::mem::take(&mut self.is_incomplete) {

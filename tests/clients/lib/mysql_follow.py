@@ -16,8 +16,7 @@ from suite import raises, run
 
 BOTH = "mysql", "mariadb"
 LEASE_MS = 4000
-# What release 0.1.2 documented.
-OLD_GRANTS = "SELECT, SHOW VIEW, TRIGGER, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT"
+LEAST_GRANTS = "SELECT, SHOW VIEW, TRIGGER, EVENT, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT"
 
 
 def copies() -> int:
@@ -166,6 +165,7 @@ def test_partitions_are_dropped_truncated_and_exchanged():
 
 def test_a_source_that_stores_names_in_lowercase():
     with Move("mysql_lower", *TABLE) as move:
+        assert "lower_case_table_names" in refusal(lambda: command("import", "--from", move.server.url(), "--database=shop"))
         move.start().source(
             "USE SHOP",
             "ALTER TABLE Shop.T ADD w INT",
@@ -283,11 +283,11 @@ def test_reading_definitions_does_not_wait_for_a_blocked_drop_trigger():
         assert_equal(move.start())
 
 
-def test_the_grants_of_an_earlier_release_give_warnings():
+def test_optional_grants_give_warnings():
     for name, hidden in zip(BOTH, ["XA_RECOVER_ADMIN", "SLAVE MONITOR"], strict=True):
-        with Move(name, *TABLE) as move, user(move, OLD_GRANTS) as scope:
+        with Move(name, *TABLE) as move, user(move, LEAST_GRANTS) as scope:
             text = command("check", *scope)
-            assert "cannot see the events" in text and hidden in text and "0 problems" in text, text
+            assert hidden in text and "0 problems" in text, text
             command("import", "--follow", *scope)
             move.here = Session(SQL_PORT, "shop")
             move.follow(["ALTER TABLE t MODIFY v CHAR(3)", "INSERT INTO t VALUES (4, 'a')"], ROWS)
@@ -297,7 +297,7 @@ def test_the_grants_of_an_earlier_release_give_warnings():
 def test_table_locks_replace_the_global_read_lock():
     """Without RELOAD, nothing keeps out schema changes during a copy either."""
     for name in BOTH:
-        with Move(name, *TABLE) as move, user(move, OLD_GRANTS.replace("RELOAD", "LOCK TABLES")) as scope:
+        with Move(name, *TABLE) as move, user(move, LEAST_GRANTS.replace("RELOAD", "LOCK TABLES")) as scope:
             command("import", "--follow", *scope)
             for n in range(4, 30):
                 move.source(f"INSERT INTO t (id, v) VALUES ({n}, {n})", f"ALTER TABLE t ADD c{n} INT")
@@ -339,10 +339,20 @@ def test_a_move_carries_the_global_variables():
 
 
 def test_global_variables_that_cannot_be_carried_stop_a_move():
-    with Move("mysql", *TABLE, keeps_globals=False) as move, Session(SQL_PORT) as here:
-        for name, value in ("sql_mode", "PAD_CHAR_TO_FULL_LENGTH"), ("init_connect", "SET time_zone = DEFAULT"):
-            with with_globals(move, **{name: value}):
-                assert f"the source has {name}" in refusal(lambda: command("import", *move.scope()))
+    values = {
+        "sql_mode": "PAD_CHAR_TO_FULL_LENGTH",
+        "init_connect": "SET time_zone = DEFAULT",
+        "auto_increment_increment": "2",
+        "explicit_defaults_for_timestamp": "0",
+        "sql_auto_is_null": "1",
+        "innodb_ft_enable_stopword": "0",
+        "collation_server": "utf8mb4_bin",
+    }
+    searched = "CREATE TABLE s (body TEXT, FULLTEXT (body))"
+    with Move("mysql", *TABLE, searched, keeps_globals=False) as move, Session(SQL_PORT) as here:
+        with with_globals(move, **values):
+            text = refusal(lambda: command("import", "--from", move.server.url()))
+        assert not (missed := [name for name in values if f"the source has {name}" not in text]), (missed, text)
         move.start()
         here("CREATE DATABASE other", "CREATE TABLE other.t (at TIMESTAMP)")
         zone = here("SELECT @@global.time_zone")
@@ -362,7 +372,7 @@ def can_read(user, password):
 
 
 def test_the_link_follows_the_accounts_that_it_has_copied():
-    users = "dropped", "revoked", "locked", "changed", "unlogged", "kept", "own"
+    users = "dropped", "revoked", "locked", "changed", "unlogged", "kept", "own", "certified", "expired", "aging"
     for kind in BOTH:
         identified = "IDENTIFIED" + " WITH mysql_native_password" * (kind == "mysql")
         grants = [f"{verb} {user}" for user in users for verb in ("CREATE USER", "GRANT SELECT ON shop.* TO")]
@@ -375,41 +385,138 @@ def test_the_link_follows_the_accounts_that_it_has_copied():
             here("ALTER USER kept IDENTIFIED BY 'local'")
             changes = ["DROP USER dropped, own", "REVOKE SELECT ON shop.* FROM revoked", "ALTER USER locked ACCOUNT LOCK"]
             changes += [f"{verb} {identified} BY 'new'" for verb in ("ALTER USER changed", "CREATE USER added")]
+            changes += ["ALTER USER certified REQUIRE X509", "ALTER USER expired PASSWORD EXPIRE"]
+            changes += ["ALTER USER aging PASSWORD EXPIRE INTERVAL 9 DAY"]
             move.follow([*changes, "GRANT SELECT ON shop.t TO added, kept"])
             assert [user for user in users if can_read(user, "old")] == ["unlogged", "own"]
+            assert here("SELECT account_locked FROM mysql.user WHERE user = 'certified'") == [("Y",)]
             assert can_read("changed", "new") and can_read("added", "new") and can_read("kept", "local")
             move.source("SET sql_log_bin = 0", "DROP USER unlogged")
-            command("cutover", "--from", move.server.url(), "--keep-globals")
+            command("cutover", "--from", move.server.url(), "--keep-globals", "--writers-stopped")
             assert not can_read("unlogged", "old")
             move.source("SET GLOBAL read_only = OFF", drop)
             here(f"{drop}, mover@'127.0.0.1'")
 
 
-def test_a_table_that_is_copied_again_is_missing_until_it_is_complete():
+def test_a_table_is_missing_until_its_copy_is_complete():
     rows = 30_000
     numbers = ", ".join(f"({number})" for number in range(rows))
-    with Move("mysql", "CREATE TABLE t (id INT PRIMARY KEY)", f"INSERT INTO t VALUES {numbers}") as move:
-        move.start()
-        seen = set()
-        with ThreadPoolExecutor(1) as pool:
-            copied = pool.submit(command, "recopy", "shop.t")
+    setup = "CREATE TABLE t (id INT PRIMARY KEY)", f"INSERT INTO t VALUES {numbers}"
+    with Move("mysql", *setup) as move, Session(SQL_PORT) as here, ThreadPoolExecutor(1) as pool:
+        for arguments in ["import", "--follow", *move.scope()], ["recopy", "shop.t"]:
+            copied, seen = pool.submit(command, *arguments), set()
             while not copied.done():
                 try:
-                    seen.add(int(move.here("SELECT COUNT(*) FROM t")[0][0]))
+                    seen.add(int(here("SELECT COUNT(*) FROM shop.t")[0][0]))
                 except pymysql.MySQLError:
                     seen.add(None)
             copied.result()
-        assert seen - {rows} == {None} and move.here("SHOW TABLES") == [("t",)], seen
+            assert seen - {rows} == {None} and here("SHOW TABLES FROM shop") == [("t",)], seen
+
+
+@contextmanager
+def writing(port: int, *statements: str):
+    """Repeats the statements in the database `shop`."""
+    is_done = threading.Event()
+
+    def write():
+        with Session(port, "shop") as sql:
+            while not is_done.wait(0.005):
+                sql(*statements)
+
+    with ThreadPoolExecutor(1) as pool:
+        written = pool.submit(write)
+        try:
+            yield
+        finally:
+            is_done.set()
+        written.result()
+
+
+def test_a_table_without_snapshots_is_copied_as_of_the_snapshot():
+    for name in BOTH:
+        with Move(name, *TABLE, "CREATE TABLE u (v INT) ENGINE = MyISAM") as move:
+            with writing(move.server.port, "INSERT INTO u VALUES (1)"):
+                command("import", "--follow", *move.scope())
+            move.here = Session(SQL_PORT, "shop")
+            move.follow([], "SELECT COUNT(*) FROM u")
+
+
+def test_definitions_keep_characters_that_the_source_prints_as_question_marks():
+    columns = "a VARCHAR(9) DEFAULT 'a😀', b VARCHAR(9) NOT NULL DEFAULT '😀?', c VARCHAR(9) DEFAULT (CONCAT('😁'))"
+    for name, more in zip(BOTH, [", l VARCHAR(9) DEFAULT (CONCAT(_latin1 x'e9'))", ""], strict=True):
+        with Move(name, f"CREATE TABLE t ({columns}{more})", "CREATE TABLE e (e ENUM('😀'))") as move:
+            move.here = Session(SQL_PORT)
+            command("import", *move.scope(), "--skip-unsupported")
+            for sql in move.source, move.here:
+                sql("INSERT INTO shop.t VALUES ()")
+            move.compare("SELECT * FROM shop.t")
+            assert "an ENUM or SET of table `shop.e`" in refusal(lambda: command("check", *move.scope()))
+
+
+def test_an_import_omits_nothing_unless_it_is_told_to():
+    unknown = "SELECT 'a' COLLATE utf8mb4_swedish_ci AS a"
+    setup = [
+        f"CREATE VIEW w AS {unknown}",
+        "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1",
+        f"CREATE VIEW x AS {unknown}, f() AS b",
+        "CREATE TABLE s (body TEXT, FULLTEXT (body)) ENGINE = MyISAM",
+        "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'",
+        "CREATE PROCEDURE p() SELECT 1",
+    ]
+    with Move("mysql", *TABLE, *setup) as move:
+        text = refusal(lambda: command("import", *move.scope()))
+        for expected in "`shop.w` would not load", "PAD_CHAR_TO_FULL_LENGTH", "full-text rules of MyISAM":
+            assert expected in text, (expected, text)
+        # Only its creation shows that a view with a stored function does not load.
+        move.source("DROP VIEW w", "DROP TABLE s", "DROP PROCEDURE p")
+        assert "`shop.x` was not copied" in refusal(lambda: command("import", *move.scope()))
+        with user(move, LEAST_GRANTS.replace("SELECT, ", "")) as scope:
+            move.source("SET sql_log_bin = 0", "GRANT SELECT ON shop.* TO other@'127.0.0.1'", "SET sql_log_bin = 1")
+            assert "cannot read the accounts" in refusal(lambda: command("import", *scope, "--accounts"))
+        command("import", "--follow", *move.scope(), "--skip-unsupported")
+        assert "shop.x: the view exists only at the source" in refusal(move.cut_over)
+
+
+def test_the_cutover_fails_while_the_source_takes_writes():
+    for name, option in zip(BOTH, ["--keep-source-writable", "--writers-stopped"], strict=True):
+        with Move(name, *TABLE, "CREATE DATABASE other", "CREATE TABLE other.t (v INT)") as move:
+            cutover = ["cutover", "--from", move.start().server.url(), "--keep-globals", "--no-verify"]
+            with writing(move.server.port, "UPDATE t SET v = v + 1"):
+                assert "still takes writes" in refusal(lambda: command(*cutover, option))  # noqa: B023
+            if move.server.is_mariadb:
+                assert "read_only ends when the source restarts" in refusal(lambda: command(*cutover))  # noqa: B023
+            assert move.source("SELECT @@read_only + 0") == [("0",)]
+            with writing(move.server.port, "INSERT INTO other.t VALUES (1)"):
+                command(*cutover, option)
+            move.here("USE shop")
+            move.compare(ROWS)
+
+
+def test_the_cutover_refuses_events_that_would_not_run_or_run_twice():
+    event = "CREATE DEFINER = mover@'127.0.0.1' EVENT e ON SCHEDULE EVERY 1 DAY STARTS '2037-07-01 12:00' DO DO 1"
+    with Move("mysql", *TABLE, "SET GLOBAL event_scheduler = ON", event) as move:
+        move.start()
+        assert "create its definer 'mover'@'127.0.0.1'" in refusal(move.cut_over)
+        assert "would go on running its events" in refusal(lambda: move.cut_over("--keep-source-writable"))
+        with user(move, LEAST_GRANTS.replace("EVENT, ", "")) as scope:
+            assert "GRANT EVENT" in refusal(lambda: command("check", *scope))
+            assert "cannot see the events" in refusal(lambda: command("cutover", *scope[:2]))
+        move.here("SET twofold_replica = ON", "DROP EVENT e")
+        assert "`shop.e` is missing here" in refusal(lambda: move.cut_over("--no-verify"))
 
 
 def test_events_are_disabled_until_the_cutover():
     event = "CREATE EVENT {} ON SCHEDULE EVERY 1 SECOND {} DO UPDATE t SET v = v + 1 WHERE id = 1"
     states = "SELECT EVENT_NAME, STATUS FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'shop' ORDER BY 1"
+    offset = "SELECT DISTINCT HOUR(CONVERT_TZ('{}', '+00:00', TIME_ZONE)) FROM information_schema.EVENTS".format
     for name in BOTH:
         with Move(name, *TABLE, "SET GLOBAL event_scheduler = ON", event.format("a", ""), event.format("x", "")) as move:
             move.start().source(event.format("b", "DISABLE"), event.format("y", ""), "ALTER EVENT y RENAME TO c")
             move.follow(["DROP EVENT x"])
-            assert move.here(states) == [(each, "DISABLED") for each in "abc"]
+            # A busy link copies events a moment after it has passed their statements.
+            until(lambda: move.here(states) == [(each, "DISABLED") for each in "abc"], PATIENCE)
+            move.compare(offset("2025-01-01"), offset("2025-07-01"))
             assert "all agree" in move.cut_over()
             assert move.here(states) == [("a", "ENABLED"), ("b", "DISABLED"), ("c", "ENABLED")]
             before = move.here(ROWS)
@@ -421,20 +528,8 @@ def test_verify_compares_with_the_way_back_under_writes():
     for name in BOTH:
         with Move(name, *TABLE) as move:
             move.start().cut_over()
-            is_done = threading.Event()
-
-            def write(is_done=is_done):
-                with Session(SQL_PORT, "shop") as sql:
-                    while not is_done.wait(0.005):
-                        sql("UPDATE t SET v = v + 1")
-
-            writer = threading.Thread(target=write)
-            writer.start()
-            try:
+            with writing(SQL_PORT, "UPDATE t SET v = v + 1"):
                 assert "all agree" in command("verify", "--from", move.server.url())
-            finally:
-                is_done.set()
-                writer.join()
             move.back([], ROWS)
 
 
@@ -474,9 +569,9 @@ def test_a_second_way_back_to_mariadb_has_no_filter_of_the_first():
     with Move("mariadb", *TABLE) as move:
         move.start().cut_over()
     with Move("mariadb", *TABLE, databases=["second"]) as move:
-        command("import", "--follow", "--from", move.server.url())
+        command("import", "--follow", "--from", move.server.url(), "--skip-unsupported")
         move.here = Session(SQL_PORT, "second")
-        move.cut_over()
+        move.cut_over("--skip-unsupported")
         move.back(["UPDATE t SET v = 7"], ROWS)
 
 
@@ -503,13 +598,14 @@ def test_a_source_that_is_a_replica_catches_up_first():
             until(lambda: replica("SHOW DATABASES LIKE 'shop'") and len(replica("CHECKSUM TABLE shop.t")), PATIENCE)
             command("import", "--follow", "--from", source.url(), "--database=shop")
             move.here = Session(SQL_PORT, "shop")
+            assert "the source is a replica of" in refusal(lambda: command("cutover"))
             replica("STOP SLAVE 'up'")
             move.source("INSERT INTO t VALUES (4, 4)")
-            assert "that is not running" in refusal(lambda: command("cutover"))
+            assert "that is not running" in refusal(lambda: command("cutover", "--writers-stopped"))
             replica("CHANGE MASTER 'up' TO MASTER_DELAY = 4", "START SLAVE 'up'")
             move.source("INSERT INTO t VALUES (5, 5)")
             until(lambda: source.replica_status()["SQL_Remaining_Delay"], PATIENCE)
-            command("cutover")
+            command("cutover", "--writers-stopped")
             move.compare(ROWS)
     finally:
         source.kill()

@@ -119,7 +119,7 @@ class Move:
 
     def __init__(self, name: str, *setup: str, databases=("shop",), keeps_globals=True):
         self.server, self.setup, self.databases = server(name), setup, list(databases)
-        self.options = ["--keep-globals"] * keeps_globals
+        self.options = ["--keep-globals"] * keeps_globals + ["--skip-unsupported"] * (name == "mysql_lower")
         self.source = self.here = None
 
     def __enter__(self):
@@ -176,6 +176,7 @@ class Move:
 
     def cut_over(self, *options: str) -> str:
         way_back = ["--way-back", f"127.0.0.1:{SQL_PORT}"]
+        options += ("--writers-stopped",) * self.server.is_mariadb
         return command("cutover", "--from", self.server.url(), *way_back, "--max-pause", "60", *self.options, *options)
 
     def settle_back(self) -> None:

@@ -23,7 +23,7 @@ SQL, DIRECTORY = ports("sql_port", "api"), Path(os.environ["TWOFOLD_CLUSTER_DIR"
 PATIENCE = int(os.environ.get("PATIENCE", "120"))
 PASSWORD = "s3cret-of-the-link"
 MOVER = f"mover:{PASSWORD}"
-GRANTS = "SELECT, SHOW VIEW, TRIGGER, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT"
+GRANTS = "SELECT, SHOW VIEW, TRIGGER, EVENT, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT"
 # Within the ports that the cluster has reserved.
 mysql = Server(DIRECTORY / "mysql", SQL[0] + 20, False, "--log-bin-trust-function-creators")
 mariadb = Server(DIRECTORY / "mariadb", SQL[0] + 21, True, "--sync-binlog=1", "--log-bin-trust-function-creators")
@@ -121,12 +121,12 @@ def followed(server, database, *statements):
         reset(server, database)
 
 
-def move_in_and_back(server, *options):
+def move_in_and_back(server, scope, *options):
     shop.create(server.port, "shop")
     try:
-        assert "0 problems" in command("check", "--from", server.url(MOVER))
+        assert "0 problems" in command("check", "--from", server.url(MOVER), *scope)
         with shop.load([server.port] * 2, "shop", 0, "clerk") as counts:
-            command("import", "--from", server.url(MOVER), "--follow", *options)
+            command("import", "--from", server.url(MOVER), "--follow", *scope, *options)
             await_more(counts, 8)
             here = session(SQL[1], "shop")
             for statement in (
@@ -148,8 +148,9 @@ def move_in_and_back(server, *options):
             await_more(counts, len(shop.CHANGES))
             await_link()
             assert "all agree" in command("verify")
-            assert "cannot make the source read-only" in failure("cutover")
-            command("cutover", "--from", server.url(), "--way-back", f"127.0.0.1:{SQL[0]}", "--max-pause", "60")
+            cutover = ["cutover", *["--writers-stopped"] * server.is_mariadb]
+            assert "cannot make the source read-only" in failure(*cutover)
+            command(*cutover, "--from", server.url(), "--way-back", f"127.0.0.1:{SQL[0]}", "--max-pause", "60")
         shop.assert_equal(SQL[0], server.port, "shop")
 
         # This replaces the index that the old server has created for a foreign key.
@@ -191,7 +192,7 @@ def test_check_names_what_would_stop_a_move():
         "table `bad.shapes` would not load",
         "column `d` of table `bad.dates` has dates that do not exist, such as 2024-00-15; rows: 2",
         "column `e` of table `bad.dates` has the empty error value of an ENUM; rows: 1",
-        "GRANT SHOW VIEW, TRIGGER, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'weak'@'127.0.0.1'",
+        "GRANT SHOW VIEW, TRIGGER, EVENT, RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'weak'@'127.0.0.1'",
         "binlog_row_image is MINIMAL",
         "each data node needs about 1 MiB",
         "connected with TLS",
@@ -207,13 +208,13 @@ def test_a_live_database_moves_in_from_mysql_and_back():
     mysql.sql("GRANT SELECT, UPDATE ON shop.* TO app")
     for statement in ["CREATE ROLE viewer", "GRANT SELECT (user) ON mysql.user TO viewer", "GRANT viewer TO app", "SET DEFAULT ROLE ALL TO app"]:
         mysql.sql(statement)
-    move_in_and_back(mysql, "--accounts")
+    move_in_and_back(mysql, [], "--accounts")
     assert session(SQL[0], None, "app", "app-password")("SELECT user FROM mysql.user WHERE user = 'viewer'") == [("viewer",)]
     assert "GRANT SELECT, UPDATE ON `shop`.*" in str(session(SQL[0], None, "app", "app-password")("SHOW GRANTS"))
 
 
 def test_a_live_database_moves_in_from_mariadb_and_back():
-    move_in_and_back(mariadb, "--database", "shop")
+    move_in_and_back(mariadb, ["--database", "shop"])
 
 
 def test_verify_names_the_rows_that_differ():

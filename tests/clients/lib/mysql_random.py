@@ -235,6 +235,8 @@ class Trial:
 
 def try_move(name: str, schemas: list[Schema]) -> Trial:
     with Move(name, databases=[schema.name for schema in schemas]) as move:
+        # Triggers can have SQL modes that Twofold lacks.
+        move.options.append("--skip-unsupported")
         trial = Trial(move, schemas)
         try:
             trial.run()

@@ -114,12 +114,13 @@ def test_the_cutover_refuses_rows_that_differ():
             move.follow(["INSERT INTO t VALUES (4, 4)"], "SELECT * FROM t WHERE id = 4")
 
 
-def test_the_cutover_only_warns_of_definitions_that_differ():
+def test_the_cutover_refuses_definitions_that_differ():
     for name in SOURCES:
         with Move(name, *TABLE) as move:
             move.start()
-            plant(move, "ALTER TABLE t ADD KEY k (v)")
-            text = move.cut_over()
+            plant(move, "ALTER TABLE t ADD UNIQUE k (v)")
+            assert "shop.t: only the source has UNIQUE" in str(raises(Stopped, move.cut_over))
+            text = move.cut_over("--skip-unsupported")
             assert re.search(r"^warning.*shop`?\.`?t\b", text, re.MULTILINE), text
             move.back(["INSERT INTO t VALUES (4, 4)"], ROWS)
 

@@ -5,7 +5,7 @@ import os
 import re
 import socket
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -568,6 +568,23 @@ def test_every_protocol_refuses_what_the_old_server_cannot_store():
         command("binlog", "disable")
         move.here("UPDATE t SET at = d")
         assert outside in put("shop.parts", 2, {"k": "2031-01-01"})
+
+
+def test_the_old_server_locks_the_accounts_that_the_cluster_drops_or_locks():
+    def can_log_in(move, user):
+        with suppress(pymysql.OperationalError), pymysql.connect(host="127.0.0.1", port=move.server.port, user=user):
+            return True
+        return False
+
+    users = ["gone", "locked", "kept"]
+    create, drop = f"CREATE USER {', '.join(users)}", f"DROP USER IF EXISTS {', '.join(users)}"
+    for kind in KINDS:
+        with moved(kind, *TABLE, create) as move:
+            changes = [f"{create}, own", "DROP USER gone, own", "ALTER USER locked ACCOUNT LOCK"]
+            move.back([*changes, "UPDATE t SET v = 7"], ROWS)
+            assert [user for user in users if can_log_in(move, user)] == ["kept"]
+            move.here(drop)
+            move.source("SET GLOBAL read_only = OFF", drop)
 
 
 def test_a_failed_cutover_leaves_no_way_back():

@@ -194,6 +194,9 @@ impl Applier<'_> {
         for definition in
             objects::of(&mut self.source, &databases, |listed| is_wanted(&listed.object)).await?
         {
+            if !definition.other_modes.is_empty() {
+                return Err(Error::new(format!("Twofold lacks its sql_mode {}", definition.other_modes)));
+            }
             Draft::new(self.handle.tables().newest()).add(&definition).map_err(Error::new)?;
         }
         Ok(())

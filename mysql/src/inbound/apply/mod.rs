@@ -34,7 +34,7 @@ use twofold_stream::{
 
 use self::{checks::Checks, stale::Recopy};
 use super::{
-    Console, Session, WRITER_SETTINGS, accounts, inventory,
+    Console, Scope, Session, WRITER_SETTINGS, accounts, inventory,
     link::{Hold, State, TABLE, superseded},
     marks::{self, Mark, Marks},
     source::{HEARTBEAT, Settings, Source},
@@ -123,13 +123,8 @@ impl<'a> Applier<'a> {
         state.origin.check_server(&mut stream, &committed).await?;
         let now = source.value("SELECT ROUND(UNIX_TIMESTAMP(NOW(3)) * 1000)").await?;
         let clock_offset = handle.cluster_time().0 as i64 - now.parse::<i64>().unwrap_or(0);
-        let (backlog, scope) = (source.position().await?, state.origin.scope());
-        let upstream = Upstream {
-            is_mariadb: source.is_mariadb,
-            folds_names: source.variable("lower_case_table_names").await? == "1",
-            has_outside_writers: inventory::has_outside_writers(&mut source, &scope).await?,
-            scope,
-        };
+        let (backlog, upstream) =
+            (source.position().await?, upstream(&mut source, state.origin.scope()).await?);
         // The source ends an earlier stream of the same replica. This also brings the catalog up to date.
         let identity = host::patch(handle, |_| Ok(())).await?.identity;
         let hash = KeyHash::of(format!("{identity} {name}").as_bytes()).0;
@@ -395,6 +390,42 @@ impl<'a> Applier<'a> {
     fn local(&self) -> Local {
         local(self.handle, &self.marks)
     }
+}
+
+async fn upstream(source: &mut Source, scope: Scope) -> Result<Upstream> {
+    Ok(Upstream {
+        is_mariadb: source.is_mariadb,
+        folds_names: source.variable("lower_case_table_names").await? == "1",
+        has_outside_writers: inventory::has_outside_writers(source, &scope).await?,
+        scope,
+    })
+}
+
+/// Whether the source has logged a change of the databases in a scope after a position.
+pub(super) async fn has_changes(
+    handle: &Handle,
+    settings: &Settings,
+    source: &mut Source,
+    scope: Scope,
+    after: &Position,
+) -> Result<bool> {
+    let end = source.position().await?;
+    if after.has_reached(&end) {
+        return Ok(false);
+    }
+    let mut follower =
+        Follower::new(upstream(source, scope).await?, after.clone(), local(handle, &Marks::default()));
+    let server_id = crate::log::random_number()? as u32 | 1 << 30;
+    let mut events = Source::open(settings).await?.events(after, server_id).await?;
+    while !follower.position().has_reached(&end) {
+        let event = timeout(SILENCE_MAX, events.next()).await.ok().flatten();
+        let event = event.ok_or_else(|| Error::new("the source has ended the stream"))??;
+        let step = follower.event(header_of(&event), event.data())?;
+        if follower.pending_bytes() > 0 || matches!(step, Step::Define(_) | Step::Unreadable(..)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn local(handle: &Handle, marks: &Marks) -> Local {

@@ -2,27 +2,23 @@
 //!
 //! A *stale* table is dropped, and the link skips everything that concerns its name. Once the link has caught up, it opens snapshots
 //! at the source, advances to exactly their position, and copies whatever has that name there. A name can therefore be marked at any
-//! position before the change that requires it. The copies get their names once all are complete, so that nobody reads a part of one.
+//! position before the change that requires it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 use twofold_binlog::{
     object::{Kind, Object},
     position::Position,
-    table::qualified,
 };
 use twofold_sql::bind::TableName;
-use twofold_stream::{host, replication::link::LINKS_TABLE};
+use twofold_stream::replication::link::LINKS_TABLE;
 
 use super::Applier;
 use crate::{
     Error, Result,
     inbound::{
-        copy::copy,
+        copy::{STAGING_PREFIX, copy},
         inventory,
         link::{self, Hold, superseded},
         marks::{self, Mark},
@@ -33,8 +29,6 @@ use crate::{
 };
 
 const READERS: usize = 2;
-/// Begins the name of a table while it is being filled.
-const STAGING_PREFIX: &str = "#twofold-copy-";
 /// The errors for a table that has been changed or dropped after the snapshot.
 const TABLE_CHANGED: [u16; 3] = [1054, 1146, 1412];
 /// After a failed copy, the link waits three times as long as that took, within these bounds.
@@ -159,14 +153,15 @@ impl Applier<'_> {
         let (start, scope) = (Instant::now(), self.state.origin.scope());
         let result = match std::mem::replace(&mut self.recopy, Recopy::After(self.committed.clone())) {
             Recopy::After(_) => {
-                match recopy::definitions(self.handle, &mut self.source, &scope, &self.marks.stale).await {
-                    Ok(_) => Snapshots::open(self.console, &self.settings, &scope, READERS, true).await.map(
-                        |snapshots| {
-                            self.recopy = Recopy::From(Box::new(snapshots));
-                        },
-                    ),
-                    Err(error) => Err(error),
-                }
+                let opened = async {
+                    let stale = &self.marks.stale;
+                    recopy::definitions(self.handle, &mut self.source, &scope, stale).await?;
+                    Snapshots::open(self.console, &self.settings, &scope, READERS, true, |name| {
+                        stale.contains(name)
+                    })
+                    .await
+                };
+                opened.await.map(|snapshots| self.recopy = Recopy::From(Box::new(snapshots)))
             }
             Recopy::From(snapshots) => {
                 let is_blocked = snapshots.blocks_schema_changes;
@@ -193,9 +188,8 @@ impl Applier<'_> {
         })
     }
 
-    async fn copy_stale(&mut self, snapshots: Snapshots) -> Result<()> {
-        let (Snapshots { readers, blocker: _blocker, blocks_schema_changes, .. }, names) =
-            (snapshots, self.marks.stale.clone());
+    async fn copy_stale(&mut self, mut snapshots: Snapshots) -> Result<()> {
+        let names = self.marks.stale.clone();
         let definitions =
             recopy::definitions(self.handle, &mut self.source, &self.state.origin.scope(), &names).await?;
         let databases = objects::databases_of(definitions.iter().map(|definition| &definition.object));
@@ -203,30 +197,14 @@ impl Applier<'_> {
         tables.retain(|table| names.contains(&table.name));
         self.fence("").await?;
         self.session.execute("COMMIT").await?;
-        let staging = |(name, at): (&TableName, usize)| {
-            (
-                name.clone(),
-                TableName { table: format!("{STAGING_PREFIX}{}-{at}", self.link.generation), ..name.clone() },
-            )
-        };
-        let staged: BTreeMap<_, _> = tables.iter().map(|table| &table.name).zip(0..).map(staging).collect();
-        let (of_tables, others): (Vec<_>, Vec<_>) =
-            definitions.into_iter().partition(|it| it.object.kind == Kind::Table);
-        let of_tables: Vec<_> =
-            of_tables.iter().filter_map(|it| Some(it.renamed(staged.get(&it.object.name)?))).collect();
-        objects::create_all(self.console, &mut *self.session, &of_tables).await?;
-        self.reset_session().await?;
-        host::patch(self.handle, |_| Ok(())).await?;
         let fence = format!("SELECT 1 FROM {LINKS_TABLE} WHERE {} FOR SHARE", self.own_row());
-        let rows = copy(self.console, readers, &tables, &staged, Some(&fence)).await?;
-        if !staged.is_empty() {
-            let renames =
-                staged.iter().map(|(name, staged)| format!("{} TO {}", qualified(staged), qualified(name)));
-            self.session.execute(format!("RENAME TABLE {}", renames.collect::<Vec<_>>().join(", "))).await?;
-        }
-        objects::create_all(self.console, &mut *self.session, &others).await?;
+        let applier = Some((self.link.generation, &*fence));
+        let (rows, omitted) =
+            copy(self.console, &mut *self.session, &mut snapshots, &definitions, &tables, applier).await?;
+        // The comparison before the cutover finds them missing.
+        omitted.iter().for_each(|text| self.console.warn(text));
         self.reset_session().await?;
-        if !blocks_schema_changes {
+        if !snapshots.blocks_schema_changes {
             self.state.origin.unblocked_until = Some(self.source.position().await?.encode());
             link::set_origin(self.handle, &self.link.name, &self.state.origin).await?;
         }

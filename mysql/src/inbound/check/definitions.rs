@@ -9,7 +9,7 @@ use twofold_sql::{parse::text::quoted, runner::Tables};
 use super::{Findings, Level, Subject};
 use crate::{
     Result,
-    inbound::{Console, canonical::Draft, objects::Definition, source::Source},
+    inbound::{Console, accounts, canonical::Draft, objects::Definition, source::Source},
 };
 
 /// The tables that would be created, by catalog name.
@@ -24,24 +24,24 @@ pub(super) fn check(
 ) -> Schemas {
     for definition in definitions.iter().filter(|definition| !definition.other_modes.is_empty()) {
         let text = format!(
-            "{} was created under sql_mode {}, and will run without that",
+            "{} was created under sql_mode {}, which Twofold lacks",
             definition.object, definition.other_modes
         );
-        findings.add(Level::Warning, text);
+        findings.add_unsupported(subject, text);
     }
-    for definition in
-        definitions.iter().filter(|definition| is_mariadb && definition.object.kind == Kind::Table)
-    {
-        if definition
-            .words(true)
-            .windows(2)
-            .any(|pair| pair[0].is("DEFAULT") && pair[1].is_quoted && pair[1].text.contains('?'))
+    for definition in definitions.iter().filter(|definition| definition.object.kind == Kind::Table) {
+        let words = definition.words(is_mariadb);
+        let lists = words.split(|word| word.is("ENUM") || word.is("SET")).skip(1);
+        let lists = lists.filter(|rest| rest.first().is_some_and(|word| word.is("(")));
+        if lists
+            .flat_map(|rest| rest.iter().take_while(|word| !word.is(")")))
+            .any(|word| word.text.contains('?'))
         {
             let text = format!(
-                "a default of {} has a question mark, which MariaDB also prints for an emoji; check it here",
+                "an ENUM or SET of {} would get a question mark, which the source also prints for an emoji",
                 definition.object
             );
-            findings.add(Level::Warning, text);
+            findings.add_unsupported(subject, text);
         }
     }
     let (mut draft, mut left) = (Draft::new(tables), definitions.iter().collect::<Vec<_>>());
@@ -69,13 +69,11 @@ pub(super) fn check(
         }
         if failed.len() == left.len() {
             for (Definition { object, .. }, problem) in failed {
-                // The import tries views by itself, because they can depend on routines and on other databases.
-                let level = if matches!(object.kind, Kind::View | Kind::Event) {
-                    Level::Warning
-                } else {
-                    Level::Problem
-                };
-                findings.add(level, format!("{object} would not load: {problem}"));
+                let text = format!("{object} would not load: {problem}");
+                match object.kind {
+                    Kind::View | Kind::Event => findings.add_unsupported(subject, text),
+                    _ => findings.add(Level::Problem, text),
+                }
             }
             return draft.tables;
         }
@@ -91,8 +89,6 @@ pub(in crate::inbound) async fn definers(
     has_accounts: bool,
     findings: &mut Findings,
 ) -> Result<()> {
-    const ACCOUNTS: &str = "SELECT user, host FROM mysql.user";
-    const NO_SUCH_TABLE: u16 = 1146;
     let mut defined: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
     for (definition, (user, host)) in
         definitions.iter().filter_map(|definition| Some((definition, definition.definer()?)))
@@ -102,17 +98,14 @@ pub(in crate::inbound) async fn definers(
     if defined.is_empty() {
         return Ok(());
     }
-    // The table is created with the first other account, and lists root only once that is altered.
-    let mut ours = match crate::inbound::open(console).await?.rows(ACCOUNTS).await {
-        Err(error) if error.number == NO_SUCH_TABLE => Vec::new(),
-        other => other?,
-    };
-    ours.push(vec!["root".into(), "localhost".into()]);
-    let theirs = match source.rows(ACCOUNTS).await {
+    let ours = accounts::existing(&mut *crate::inbound::open(console).await?).await?;
+    let theirs = match source.rows("SELECT user, host FROM mysql.user").await {
         Err(error) if error.is_denied() => None,
         other => Some(other?),
     };
-    for (account, objects) in defined.iter().filter(|(account, _)| !ours.contains(account)) {
+    for (account, objects) in
+        defined.iter().filter(|(account, _)| !ours.contains(&accounts::name_in(account)))
+    {
         let remedy = match theirs.as_ref().map(|theirs| theirs.contains(account)) {
             Some(false) => "it does not exist at the source either",
             Some(true) if account[0] != "root" && has_accounts => continue,

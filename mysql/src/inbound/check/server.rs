@@ -31,9 +31,6 @@ pub(super) async fn check(source: &mut Source, subject: &Subject<'_>, findings: 
             ),
         );
     }
-    if source.variable("lower_case_table_names").await? != "0" {
-        findings.add(Level::Warning, "the source ignores the case of table names and Twofold does not; statements must spell them as they are stored");
-    }
     let (version, newest) =
         (source.connection.server_version(), if source.is_mariadb { (10, 11) } else { (8, 4) });
     if subject.follows && !source.is_mariadb && version >= LOGS_CASCADES {
@@ -66,7 +63,7 @@ async fn check_grants(source: &mut Source, subject: &Subject<'_>, findings: &mut
     };
     let on_all = |name: &str| subject.databases.iter().all(|database| has(&[name], Some(database)));
     let mut missing: Vec<&str> =
-        ["SELECT", "SHOW VIEW", "TRIGGER"].into_iter().filter(|name| !on_all(name)).collect();
+        ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT"].into_iter().filter(|name| !on_all(name)).collect();
     missing.extend((!has(&["RELOAD", "FLUSH_TABLES"], None) && !on_all("LOCK TABLES")).then_some("RELOAD"));
     if subject.follows {
         let needed: [&[&str]; 2] =

@@ -96,9 +96,9 @@ impl Sides<'_> {
                 _ if object.kind == Kind::Event && hidden.contains(&object.name.database) => {}
                 // The comparison of rows has reported a missing table.
                 (Some((_, only)), None) | (None, Some((_, only))) if only.object.kind == Kind::Table => {}
-                // An import leaves out a view or event that does not load, and says so.
                 (Some((bound, only)), None) => {
-                    report(bound.is_ok(), format!("the {} exists only at the source", kind(only)))
+                    let is_certain = bound.is_ok() || self.writer == Writer::Source;
+                    report(is_certain, format!("the {} exists only at the source", kind(only)))
                 }
                 (None, Some((_, only))) => report(true, format!("the {} exists only here", kind(only))),
                 (Some((Ok(theirs), definition)), Some((Ok(ours), _))) => {

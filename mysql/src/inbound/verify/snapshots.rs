@@ -90,7 +90,7 @@ async fn hold(
     // This fences the running applier, and the next one sees the hold.
     links::set_paused(handle, name, false).await?;
     let Snapshots { readers, position, blocker, .. } =
-        Snapshots::open(console, settings, scope, count, true).await?;
+        Snapshots::open(console, settings, scope, count, true, |_| false).await?;
     let position = position.expect("it was asked for");
     let (hold, mut renewed) = (Hold::At(position.clone()), Instant::now());
     link::set_hold(handle, name, &hold, HOLD_TIME).await?;

@@ -9,11 +9,18 @@ use std::{
     rc::Rc,
 };
 
-use twofold_binlog::write::definitions::{Before, TableChange, has_foreign_keys, of_database, parents};
+use twofold_binlog::{
+    table::literal,
+    write::{
+        Audience, Statement,
+        definitions::{Before, TableChange, has_foreign_keys, of_database, parents},
+    },
+};
 use twofold_client::handle::Handle;
 use twofold_proto::{
     catalog::{CatalogTable, Purpose},
     catalog_delta::{CatalogDelta, TableEntry},
+    change::RowChange,
     ids::{Epoch, TableId},
     message::Catalog,
     mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
@@ -21,7 +28,7 @@ use twofold_proto::{
     row::RowRef,
     schema::Table,
     value::Value,
-    way_back::WayBacks,
+    way_back::{Databases, WayBacks},
 };
 use twofold_stream::{Position, rows};
 
@@ -34,10 +41,14 @@ use crate::{
     },
 };
 
+const ACCOUNTS_TABLE: &str = "mysql.user";
+
 /// The tables of the stream. It has all hidden ones, because it would copy a table that joins it later.
 pub(super) fn selection(catalog: &Catalog) -> BTreeSet<TableId> {
     let tables = catalog.tables.iter().filter(|table| {
-        is_logged(table.purpose(), &table.name) || table.purpose().is_hidden() || table.name == COUNTERS_TABLE
+        is_logged(table.purpose(), &table.name)
+            || table.purpose().is_hidden()
+            || [COUNTERS_TABLE, ACCOUNTS_TABLE].contains(&&*table.name)
     });
     tables.flat_map(|table| catalog.parts.get(&table.id).copied().into_iter().chain([table.id])).collect()
 }
@@ -49,6 +60,7 @@ pub(super) enum Route {
     Parts,
     Databases,
     Counters,
+    Accounts,
     /// To the fill with this ID, as its rows or its parts.
     Fill(TableId),
 }
@@ -70,15 +82,27 @@ pub(super) struct Tables {
     fills: BTreeMap<TableId, (Position, Changes)>,
     /// The epoch's changes of the table of databases.
     pub databases: Changes,
+    /// The accounts that the epoch has dropped or locked.
+    barred: BTreeSet<String>,
 }
 
 impl Tables {
     /// Starts with a stream's first catalog.
     pub fn new(handle: Handle, delta: &CatalogDelta, directory: PathBuf) -> Result<Tables> {
-        let (catalog, way_backs, parents, routes, logged, fills) = Default::default();
+        let (catalog, way_backs, parents, routes, logged, fills, barred) = Default::default();
         let databases = Changes::new(directory.clone());
-        let mut tables =
-            Tables { handle, catalog, way_backs, parents, directory, routes, logged, fills, databases };
+        let mut tables = Tables {
+            handle,
+            catalog,
+            way_backs,
+            parents,
+            directory,
+            routes,
+            logged,
+            fills,
+            databases,
+            barred,
+        };
         tables.apply(delta)?;
         Ok(tables)
     }
@@ -145,6 +169,7 @@ impl Tables {
             let (of_rows, of_parts) = match &*table.name {
                 DATABASES_TABLE => (Route::Databases, Route::Parts),
                 COUNTERS_TABLE => (Route::Counters, Route::Parts),
+                ACCOUNTS_TABLE => (Route::Accounts, Route::Parts),
                 name if is_visible(table.purpose(), name) => (Route::Rows, Route::Parts),
                 _ if table.purpose().is_hidden() && self.fills.contains_key(&table.id) => {
                     (Route::Fill(table.id), Route::Fill(table.id))
@@ -246,6 +271,39 @@ impl Tables {
                 .await?;
         }
         output.define(&last).await
+    }
+
+    /// Takes a change of the table of accounts.
+    pub fn add_account(&mut self, change: &RowChange<'_>) -> Result<()> {
+        let Some(table) = self.catalog.table(ACCOUNTS_TABLE) else { return Ok(()) };
+        let schema = rows::schema(table.clone())?;
+        let lock = schema.columns.iter().position(|column| column.name == "account_locked");
+        let is_barred = match (change.row(&schema)?, lock) {
+            (Some(row), Some(lock)) => row.get(lock as u16)?.as_bytes() == Some(b"Y"),
+            (row, _) => row.is_none(),
+        };
+        let text = |value: &Value| literal(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default()));
+        let name: Vec<String> = change.key_values(&schema)?.iter().map(text).collect();
+        // A move does not copy root, which is needed to go back.
+        self.barred.extend((is_barred && name[0] != "'root'").then(|| name.join("@")));
+        Ok(())
+    }
+
+    /// Locks the epoch's dropped and locked accounts at the old servers, where they could read the new rows.
+    pub async fn write_accounts(&mut self, output: &mut Output) -> Result<()> {
+        for account in std::mem::take(&mut self.barred) {
+            for way_back in &self.way_backs.0 {
+                // The default database selects the old server, and need not exist.
+                let database = match &way_back.databases {
+                    Databases::Only(names) => names.first().unwrap_or(&way_back.user),
+                    Databases::AllBut(_) => &way_back.user,
+                };
+                let statement =
+                    Statement::new(database, format!("ALTER USER IF EXISTS {account} ACCOUNT LOCK"));
+                output.define(&[(Audience::WayBack, statement)]).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Logs the epoch's changes of databases.
