@@ -1,6 +1,6 @@
 //! The flight recorder: each thread's last inputs, written to stderr when it panics.
 
-use std::{cell::Cell, fmt, io::Write, panic, thread};
+use std::{cell::Cell, fmt, io::Write, thread};
 
 use twofold_proto::{ids::Endpoint, link::FrameHeader, time::Time};
 
@@ -93,16 +93,6 @@ pub fn last_inputs() -> String {
         }
     });
     lines
-}
-
-/// Has every panic write the last inputs of its thread to stderr, after the usual message. To be called once, first
-/// thing in `main`; it works where a panic aborts, too.
-pub fn install() {
-    let usual = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        usual(info);
-        report();
-    }));
 }
 
 /// Writes the last inputs of this thread to stderr.

@@ -42,7 +42,7 @@ fn only_an_uncontained_panic_aborts_the_process() {
 #[test]
 fn a_panic_tells_the_last_inputs_of_its_thread() {
     if env::var_os(PANIC).is_some() {
-        recorder::install();
+        panics::install();
         return panic_at_a_frame();
     }
     let output = run_child("panics::a_panic_tells_the_last_inputs_of_its_thread");
