@@ -3,8 +3,9 @@
 use std::{borrow::Cow, io::Write, sync::Arc};
 
 use twofold_expr::{
-    defaults::{current_time, updated_columns},
+    defaults::{clock_for, current_time, updated_columns},
     domain,
+    time_zone::TimeZone,
     types::{Computed, Declared, SqlType},
 };
 use twofold_proto::{
@@ -61,11 +62,6 @@ pub fn expiry(exptime: i64, now: ClusterTime) -> ClusterTime {
     }
 }
 
-/// CURRENT_TIMESTAMP in a column of this type.
-pub(super) fn time_value(now: ClusterTime, sql_type: SqlType) -> ValueRef<'static> {
-    current_time(now.0 as i64 * 1000, sql_type)
-}
-
 /// Which columns before the value's a row that was asked for has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shape {
@@ -97,6 +93,7 @@ pub struct Items {
     pub(super) updated: Vec<(u16, SqlType)>,
     /// Another column whose value in a new row only SQL can supply.
     computed: Option<u16>,
+    time_zone: TimeZone,
     /// The user's privileges on the table.
     pub(super) privileges: Privileges,
 }
@@ -229,6 +226,7 @@ impl Items {
             values,
             updated,
             computed,
+            time_zone: TimeZone::default(),
             privileges: Privileges::TABLE,
         })
     }
@@ -331,11 +329,16 @@ impl Items {
         .into())
     }
 
+    /// CURRENT_TIMESTAMP in a column of this type.
+    pub(super) fn time_value(&self, now: ClusterTime, sql_type: SqlType) -> ValueRef<'static> {
+        current_time(clock_for(sql_type, now.0 as i64 * 1000, &self.time_zone), sql_type)
+    }
+
     /// The value that a new row has in a column that is not mapped.
     pub(super) fn omitted(&self, index: u16, now: ClusterTime) -> ValueRef<'_> {
         let declared = Declared::of(self.schema.column(index));
         match declared.default_now {
-            true => time_value(now, declared.sql_type),
+            true => self.time_value(now, declared.sql_type),
             false => self.schema.columns[usize::from(index)].unsaid_value().unwrap_or(ValueRef::Null),
         }
     }
@@ -494,6 +497,13 @@ impl Keyspace {
     pub fn restricted(mut self, held: impl Fn(&str) -> Privileges) -> Keyspace {
         let mapped = self.mapped.iter_mut().filter_map(|(_, items)| items.as_mut().ok());
         mapped.chain([&mut self.own]).for_each(|items| items.privileges = held(&items.schema.name));
+        self
+    }
+
+    /// Sets the zone of the current time in DATETIME columns.
+    #[must_use]
+    pub fn in_zone(mut self, zone: &TimeZone) -> Keyspace {
+        self.mapped.iter_mut().flat_map(|(_, items)| items).for_each(|items| items.time_zone = zone.clone());
         self
     }
 

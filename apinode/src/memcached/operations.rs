@@ -15,7 +15,7 @@ use twofold_proto::{
 
 use super::{
     command::Verb,
-    item::{Items, time_value},
+    item::Items,
     mark::{MARK_MAX, Mark, has_unique},
 };
 use crate::{request::Operations, sql::privilege::Privileges};
@@ -282,7 +282,7 @@ impl Item<'_> {
 
 fn assign_times(items: &Items, now: ClusterTime, out: &mut Vec<u8>) {
     for &(column, sql_type) in &items.updated {
-        Assignment { column, change: Change::Set(time_value(now, sql_type)) }.encode(out);
+        Assignment { column, change: Change::Set(items.time_value(now, sql_type)) }.encode(out);
     }
 }
 

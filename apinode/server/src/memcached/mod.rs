@@ -410,8 +410,9 @@ impl Thread {
             }
             _ => permitted.table(name),
         };
+        let zone = twofold_apinode::sql::time_zone::TimeZone::global(&tables.definitions().globals);
         let bound = Keyspace::new(&tables.prefixes, table)
-            .map(|keyspace| Rc::new(keyspace.restricted(|name| held(identity, name))));
+            .map(|keyspace| Rc::new(keyspace.in_zone(&zone).restricted(|name| held(identity, name))));
         keyspaces.insert(identity.grants.clone(), bound.clone());
         bound
     }
