@@ -203,11 +203,13 @@ pub(super) async fn time_zone_of(source: &mut Source, name: String, own: &str) -
     }
     let past = offsets(source, &name, "86400", 172_800).await?;
     let fixed = coming.first().map(|&(_, offset)| TimeZone::fixed(offset as i32).to_string());
-    let ranked = fixed
-        .into_iter()
-        .chain(time_zone::names())
-        .filter_map(|name| Some((misses(&fitting(&name)?, &past), name)));
-    let best = ranked.min_by_key(|(misses, _)| *misses).map(|(_, name)| name);
+    let mut ranked = Vec::new();
+    for name in fixed.into_iter().chain(time_zone::names()) {
+        ranked.extend(fitting(&name).map(|zone| (misses(&zone, &past), name)));
+        // This thread also serves connections.
+        tokio::task::yield_now().await;
+    }
+    let best = ranked.into_iter().min_by_key(|(misses, _)| *misses).map(|(_, name)| name);
     best.ok_or_else(|| Error::new(format!("no time zone here has the offsets of the source's {name}")))
 }
 

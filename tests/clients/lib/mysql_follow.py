@@ -196,6 +196,8 @@ def test_a_copied_table_keeps_its_cascades_and_triggers_under_writes():
                     move.source(f"ALTER TABLE t MODIFY v {'CHAR(9)' if n % 80 else 'INT'}", "RENAME TABLE t TO u")
                     move.source(f"DELETE FROM u WHERE id = {n}", "RENAME TABLE u TO t")
                 time.sleep(0.005)
+            # A rename can make a copy fail, which the link repeats after a pause.
+            move.settle(PATIENCE)
             assert_equal(move)
 
 
