@@ -244,7 +244,7 @@ fn readers_notice_the_restore_of_a_physical_backup() {
     standby.await_link("error", "restarted without rows");
     assert_eq!(standby.sql("SELECT * FROM t"), "1");
     let resumed = run(primary.twofold().args(["changes", "--table", "t", "--after", &token]));
-    refused(&resumed, 1, &["TF-1026", "physical backup"]);
+    refused(&resumed, 3, &["TF-1026", "physical backup"]);
     assert!(backup(&["backup", "follow", "--to"]).exits(1).contains("use a new location"));
     backup(&["restore", "--table", "t", "--as", "u", "--until", "latest", "--from"]).exits(0);
     standby.manage("resync main");
