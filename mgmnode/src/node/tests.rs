@@ -193,7 +193,7 @@ fn all_are_killed_and_go_on_with_what_is_on_disk() {
     for count in [1, 3] {
         let (mut driver, config, [a, b]) = running(count);
         driver.change(a, 1, CatalogChange::CreateTable(table("t")));
-        driver.until("the table", |driver| driver.probe_ref(b).catalog() == 1);
+        driver.until("the table", |driver| driver.probe_ref(b).catalog() == 2);
         for id in 1..=count {
             driver.kill(id);
         }
@@ -392,14 +392,14 @@ fn a_change_of_the_catalog_is_answered_when_all_up_nodes_know_it() {
     driver.probe_mut(b).is_good = false;
     driver.change(client, 7, CatalogChange::CreateTable(table("t")));
     driver.run(500);
-    assert_eq!(driver.probe_ref(a).catalog(), 1);
+    assert_eq!(driver.probe_ref(a).catalog(), 2);
     assert_eq!(driver.probe_ref(client).answers(), []);
     driver.probe_mut(b).is_good = true;
     driver.run(100);
     driver.change(client, 8, CatalogChange::CreateTable(table("t")));
     driver.run(100);
     let answers = driver.probe_ref(client).answers();
-    assert_eq!((answers[0].request, &answers[0].result), (7, &Ok(1)));
+    assert_eq!((answers[0].request, &answers[0].result), (7, &Ok(2)));
     assert_eq!(
         (answers[1].request, answers[1].result.as_ref().unwrap_err().code),
         (8, ErrorCode::TableExists)
@@ -579,10 +579,10 @@ fn who_was_too_far_behind_to_be_told_is_told_once_it_reads_again() {
         driver.run(10);
     }
     driver.run(50);
-    assert_eq!(driver.node(1).register().catalog().version, 64);
+    assert_eq!(driver.node(1).register().catalog().version, 65);
     driver.paused.clear();
     driver.run(200);
-    assert_eq!(driver.probe_ref(client).catalog(), 64);
+    assert_eq!(driver.probe_ref(client).catalog(), 65);
     let catalogs =
         driver.probe_ref(client).received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd).count();
     assert!(catalogs < 60, "{catalogs}: nothing was left out");
@@ -595,7 +595,7 @@ fn the_bytes_sent_for_a_new_table_do_not_grow_with_the_catalog() {
         .map(|number| {
             let before = driver.probe_ref(a).catalog_bytes;
             driver.change(a, number, CatalogChange::CreateTable(table(&format!("t{number}"))));
-            driver.until("the table", |driver| driver.probe_ref(a).catalog() == u64::from(number) - 99);
+            driver.until("the table", |driver| driver.probe_ref(a).catalog() == u64::from(number) - 98);
             driver.probe_ref(a).catalog_bytes - before
         })
         .collect();

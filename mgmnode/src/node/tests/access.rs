@@ -41,7 +41,7 @@ fn it_sees_only_its_databases() {
         |wanted| &driver.probe_ref(client).received.iter().rfind(|(_, kind, _)| *kind == wanted).unwrap().2;
     let catalog: Catalog = format::decode(last(Kind::CatalogOrd)).unwrap();
     let names: Vec<_> = catalog.tables.iter().map(|table| &*table.name).collect();
-    assert_eq!((catalog.version, names), (4, vec!["shop.fruit", "prices.list"]));
+    assert_eq!((catalog.version, names), (5, vec!["shop.fruit", "prices.list"]));
     let (_, earlier): (u32, Result<StreamReply, Error>) = control(last(Kind::StreamConf)).unwrap();
     assert_eq!(earlier.unwrap_err().code, ErrorCode::AccessDenied);
 }
@@ -56,7 +56,7 @@ fn its_only_change_prepares_a_writable_table_for_large_values() {
     driver.run(200);
     let answers = driver.probe_ref(client).answers().into_iter();
     let results: Vec<_> = answers.map(|answer| answer.result.map_err(|error| error.code)).collect();
-    assert_eq!(results, [Err(ErrorCode::AccessDenied), Err(ErrorCode::AccessDenied), Ok(5)]);
+    assert_eq!(results, [Err(ErrorCode::AccessDenied), Err(ErrorCode::AccessDenied), Ok(6)]);
 }
 
 #[test]

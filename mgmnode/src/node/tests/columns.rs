@@ -22,7 +22,7 @@ fn adding() -> (Driver, [usize; 2]) {
     let client = driver.probe(life("0a"), WorkerId(0), "local", [leader]);
     driver.run(50);
     driver.change(client, 1, CatalogChange::CreateTable(table("t")));
-    driver.until("the table", |driver| driver.probe_ref(nodes[1]).catalog() == 1);
+    driver.until("the table", |driver| driver.probe_ref(nodes[1]).catalog() == 2);
     driver.run(100);
     driver.probe_mut(nodes[1]).adopts = false;
     let columns = vec![Column::new("new", ColumnType::U64).nullable()];
@@ -38,7 +38,7 @@ fn columns_come_once_all_data_nodes_know_of_them() {
     driver.probe_mut(b).adopts = true;
     driver.run(200);
     assert_eq!(versions(&driver), (2, 2));
-    assert_eq!(driver.probe_ref(b).catalog(), 3);
+    assert_eq!(driver.probe_ref(b).catalog(), 4);
 }
 
 #[test]

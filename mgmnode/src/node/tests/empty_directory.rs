@@ -117,7 +117,7 @@ fn it_dies_at_any_moment_while_it_catches_up() {
     driver.kill(1);
     driver.end(b);
     driver.until("a view without node 12", |driver| newest(driver, a) == "2 r1: 11a=up");
-    assert_eq!(driver.node(3).register().catalog().version, 20);
+    assert_eq!(driver.node(3).register().catalog().version, 21);
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn losses(driver: &Driver) -> Vec<String> {
 fn started_again(change: impl Fn(&mut Stored)) -> (Driver, [usize; 2]) {
     let (mut driver, config, nodes) = running(1);
     driver.change(nodes[0], 1, CatalogChange::CreateTable(table("t")));
-    driver.until("the table", |driver| driver.probe_ref(nodes[1]).catalog() == 1);
+    driver.until("the table", |driver| driver.probe_ref(nodes[1]).catalog() == 2);
     driver.run(200);
     driver.kill(1);
     change(driver.stored.get_mut(&NodeId(1)).unwrap());
@@ -41,7 +41,7 @@ fn a_leader_that_has_forgotten_the_views_decides_nothing_and_says_so() {
     let said = losses(&driver);
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(said[0].starts_with(
-        "TF-5006: the management nodes have lost their metadata store: node 12 has view 1 and catalog 1, but the store \
+        "TF-5006: the management nodes have lost their metadata store: node 12 has view 1 and catalog 2, but the store \
          ends at view 0 and catalog 0;"
     ));
     assert!(said[0].contains("management nodes with their original directories"), "{}", said[0]);
@@ -69,7 +69,7 @@ fn a_leader_with_an_old_copy_of_the_register_decides_nothing() {
     let client = driver.probe(life("0a"), WorkerId(0), "local", [1]);
     driver.until("a view without node 12", |driver| newest(driver, a) == "2 r1: 11a=up");
     driver.change(client, 1, CatalogChange::CreateTable(table("t")));
-    driver.until("the table", |driver| driver.probe_ref(a).catalog() == 1);
+    driver.until("the table", |driver| driver.probe_ref(a).catalog() == 2);
     driver.run(100);
     driver.kill(1);
     driver.stored.insert(NodeId(1), old);
@@ -80,7 +80,7 @@ fn a_leader_with_an_old_copy_of_the_register_decides_nothing() {
     driver.run(4000);
     assert_eq!(newest(&driver, a), "2 r1: 11a=up");
     assert_eq!(show_view(driver.node(1).register().view()), "1 r1: 11a=up 12a=up");
-    assert_eq!(driver.node(1).register().catalog().version, 0);
+    assert_eq!(driver.node(1).register().catalog().version, 1);
     assert_eq!(losses(&driver).len(), 1);
 }
 
@@ -91,7 +91,7 @@ fn a_catalog_that_is_older_than_what_data_nodes_know_is_not_changed() {
     driver.run(200);
     let old = driver.stored[&NodeId(1)].clone();
     driver.change(a, 1, CatalogChange::CreateTable(table("t")));
-    driver.until("the table", |driver| driver.probe_ref(a).catalog() == 1);
+    driver.until("the table", |driver| driver.probe_ref(a).catalog() == 2);
     driver.run(200);
     driver.kill(1);
     driver.stored.insert(NodeId(1), old);
@@ -103,7 +103,7 @@ fn a_catalog_that_is_older_than_what_data_nodes_know_is_not_changed() {
         driver.probe_ref(a).answers().last().unwrap().result.as_ref().unwrap_err().code,
         ErrorCode::RegisterLost
     );
-    assert_eq!(driver.node(1).register().catalog().version, 0);
+    assert_eq!(driver.node(1).register().catalog().version, 1);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn building() -> (Driver, usize, [usize; 2]) {
     let index = Index::new("x", vec![1]);
     driver.change(client, 2, CatalogChange::CreateIndex { table: "t".into(), index });
     driver.run(500);
-    assert_eq!(driver.probe_ref(client).answers().last().unwrap().result, Ok(2), "it is known, not built");
+    assert_eq!(driver.probe_ref(client).answers().last().unwrap().result, Ok(3), "it is known, not built");
     (driver, leader.into(), nodes)
 }
 
@@ -33,14 +33,14 @@ fn states(driver: &Driver, leader: usize) -> Vec<IndexState> {
 #[test]
 fn an_index_is_public_once_all_nodes_have_built_it() {
     let (mut driver, leader, [a, b]) = building();
-    assert_eq!(states(&driver, leader), [IndexState::Building { since: 2 }]);
+    assert_eq!(states(&driver, leader), [IndexState::Building { since: 3 }]);
     driver.probe_mut(a).builds = true;
     driver.run(500);
-    assert_eq!(states(&driver, leader), [IndexState::Building { since: 2 }]);
+    assert_eq!(states(&driver, leader), [IndexState::Building { since: 3 }]);
     driver.probe_mut(b).builds = true;
     driver.run(200);
     assert_eq!(states(&driver, leader), [IndexState::Public]);
-    assert_eq!(driver.probe_ref(a).catalog(), 3);
+    assert_eq!(driver.probe_ref(a).catalog(), 4);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn an_index_for_which_a_node_has_no_memory_is_dropped() {
     driver.probe_mut(b).report.as_mut().unwrap().index_full = true;
     driver.run(200);
     assert_eq!(states(&driver, leader), []);
-    assert_eq!(driver.probe_ref(b).catalog(), 3);
+    assert_eq!(driver.probe_ref(b).catalog(), 4);
 }
 
 #[test]
@@ -60,12 +60,12 @@ fn of_several_indexes_that_do_not_fit_the_newest_is_dropped_first() {
     let index = Index::new("y", vec![1, 0]);
     driver.change(client, 1, CatalogChange::CreateIndex { table: "t".into(), index });
     driver.run(500);
-    let (first, second) = (IndexState::Building { since: 2 }, IndexState::Building { since: 3 });
+    let (first, second) = (IndexState::Building { since: 3 }, IndexState::Building { since: 4 });
     assert_eq!(states(&driver, leader), [first, second]);
     driver.probe_mut(b).report.as_mut().unwrap().index_full = true;
     driver.until("one is dropped", |driver| states(driver, leader) != [first, second]);
     // That there is room now it says once it has dropped that one.
-    driver.until("it knows", |driver| driver.probe_ref(b).catalog() == 4);
+    driver.until("it knows", |driver| driver.probe_ref(b).catalog() == 5);
     driver.probe_mut(b).report.as_mut().unwrap().index_full = false;
     driver.run(500);
     assert_eq!(states(&driver, leader), [first]);
@@ -132,5 +132,5 @@ fn clients_cannot_end_it() {
     driver.run(100);
     let error = driver.probe_ref(client).answers()[0].result.clone().unwrap_err();
     assert_eq!(error.text, "only the management leader can complete a schema change");
-    assert_eq!(states(&driver, leader), [IndexState::Building { since: 2 }]);
+    assert_eq!(states(&driver, leader), [IndexState::Building { since: 3 }]);
 }
