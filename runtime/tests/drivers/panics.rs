@@ -12,8 +12,8 @@ use twofold_proto::{
     link::{Hello, PROTOCOL_VERSION},
 };
 use twofold_runtime::{
-    Credentials, Directory, Driver, Listener, Mailbox, listener, metrics::DriverMetrics, panics, recorder,
-    send_once, thread,
+    Credentials, Directory, Driver, Listener, Mailbox, listener, metrics::DriverMetrics, panics, send_once,
+    thread,
 };
 
 use crate::toy::{CLUSTER, Tell, Toy};
