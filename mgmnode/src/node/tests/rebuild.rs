@@ -67,14 +67,14 @@ fn the_register_goes_on_from_what_the_data_nodes_know() {
         assert_eq!(driver.ask(leader, rebuild(&[])), AdminReply::Done);
         driver.until("the next generation", |driver| newest(driver, b) == "1.1 r1: 11a=up 12b=up");
         let catalog = driver.node(leader).register().catalog().clone();
-        assert_eq!((catalog.version, catalog.tables.len()), (1 << 48 | 2, 1));
+        assert_eq!((catalog.version, catalog.tables.len()), (1 << 48 | 1, 1));
         // A table that nobody knows who is left may have had the next number.
-        assert_eq!(create(&mut driver, a, 2, "u"), Ok(1 << 48 | 3));
+        assert_eq!(create(&mut driver, a, 2, "u"), Ok(1 << 48 | 2));
         assert!(driver.node(leader).register().catalog().table("u").unwrap().id.0 > 2);
         driver.end(b);
         driver.until("decisions again", |driver| newest(driver, a) == "1.2 r1: 11a=up");
         assert!(refusal(driver.ask(leader, rebuild(&[12]))).starts_with(
-            "TF-5008: the management nodes have view 1.2 and catalog 281474976710659, and no data node has anything newer"
+            "TF-5008: the management nodes have view 1.2 and catalog 281474976710658, and no data node has anything newer"
         ));
         let statuses: Vec<_> = (1..=management).map(|id| driver.node(id).register().clone()).collect();
         assert!(statuses.iter().all(|register| *register == statuses[0]));
