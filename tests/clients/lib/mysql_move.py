@@ -408,6 +408,8 @@ def test_readers_see_the_writes_of_every_protocol():
     assert "no longer has this position" in str(raises(AssertionError, lambda: client("mysqlbinlog", SQL[0], *options)))
     command("binlog", "disable")
     until(lambda: here("SELECT @@log_bin") == [(0,)])
+    # An import sets the global time zone only in a cluster without other tables.
+    here("DROP TABLE seen")
 
 
 def exchange(port, request):
