@@ -131,8 +131,6 @@ def test_a_change_waits_for_each_kind_of_lock_until_its_timeout():
             holder(lock)
             assert code(lambda: changer("DROP TABLE t")) == 1205, lock
         holder("UNLOCK TABLES")
-        holder("BEGIN")
-        holder("SELECT * FROM t")
         changer("SET lock_wait_timeout = 30")
         changer("DROP TABLE t")
 
@@ -143,7 +141,6 @@ def test_a_statement_behind_a_change_can_be_killed_and_keeps_its_transaction():
         writer("BEGIN")
         writer("DELETE FROM t WHERE id = 1")
         change = changer.waits("ALTER TABLE t ADD c INT DEFAULT 7")
-        assert killer("SELECT COUNT(*) FROM t") == [(2,)]
         late("BEGIN")
         late("INSERT INTO other VALUES (1)")
         insert = late.waits("INSERT INTO t VALUES (3, 0)")

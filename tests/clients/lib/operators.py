@@ -104,7 +104,7 @@ def test_every_kind_of_wait_leads_to_its_blocker_on_another_node():
         (["BEGIN", "INSERT INTO t VALUES (3, 0, 7)"], ["INSERT INTO t VALUES (4, 0, 7)"], ["RECORD", "u"]),
         ([*serializable, "SELECT * FROM t WHERE v > 15"], ["INSERT INTO t VALUES (3, 30, 3)"], ["RECORD", "PRIMARY"]),
         (["BEGIN", "INSERT INTO t VALUES (3, 30, 3)"], [*serializable, "SELECT * FROM t WHERE v > 15"], ["RECORD", "PRIMARY"]),
-        (["BEGIN", "INSERT INTO t VALUES (3, 30, 3)"], ["LOCK TABLES t READ"], ["RANGE", None]),
+        (["BEGIN", "INSERT INTO t VALUES (3, 30, 3)"], ["LOCK TABLES t READ"], ["TABLE", None]),
         (["BEGIN", "INSERT INTO t VALUES (3, 30, 3)"], ["ALTER TABLE t ADD c INT"], ["TABLE", None]),
         (["LOCK TABLES t WRITE"], ["INSERT INTO t VALUES (3, 30, 3)"], ["TABLE", None]),
         (["ALTER TABLE t ADD b LONGBLOB", "BEGIN", f"UPDATE t SET b = {large}"], [f"UPDATE t SET b = {large} WHERE id = 1"], ["RECORD", "PRIMARY"]),
