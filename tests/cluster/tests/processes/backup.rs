@@ -37,7 +37,9 @@ fn check_fixture_data(cluster: &Cluster) {
         ["sql", "d", "--user", "ann", "--password-file", password.to_str().unwrap(), "-e", "SELECT 1"];
     eventually(|| (!cluster.twofold(&login).status.success()).then(|| "ann cannot log in".into()));
     for part in ["", "-views", "-large", "-constraints", "-programs"] {
-        let expected = fs::read_to_string(fixture(&format!("version-9/expected{part}.txt"))).unwrap();
+        // The later fixture shows views in MySQL's canonical form.
+        let release = if part == "-views" { "0.1.3" } else { "version-9" };
+        let expected = fs::read_to_string(fixture(&format!("{release}/expected{part}.txt"))).unwrap();
         assert_eq!(run_script(cluster, &format!("check{part}")), expected, "check{part}.sql");
     }
 }

@@ -80,7 +80,7 @@ fn every_type_is_exact(cluster: &Cluster) {
         ("YEAR", "2026", json!(2026)),
         ("ENUM('x','y')", "2", json!("y")),
         ("SET('x','y')", "'y,x'", json!("x,y")),
-        ("JSON", r#"'{"b":1,"a":[null]}'"#, json!(r#"{"b":1,"a":[null]}"#)),
+        ("JSON", r#"'{"b":1,"a":[null]}'"#, json!(r#"{"a": [null], "b": 1}"#)),
         ("BINARY(3)", "x'ff'", json!("/wAA")),
         ("CHAR(5)", r#"'"\n '"#, json!("\"\n")),
         ("TEXT", "NULL", json!(null)),

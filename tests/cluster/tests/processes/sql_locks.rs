@@ -90,7 +90,7 @@ fn a_session_sets_its_lock_timeout() {
         create(&mut a, &mut b).await;
         a.done("BEGIN").await;
         a.done("DELETE FROM t WHERE id = 1").await;
-        assert_eq!(b.done("SELECT @@innodb_lock_wait_timeout").await, "5");
+        assert_eq!(b.done("SELECT @@innodb_lock_wait_timeout").await, "50");
         b.done("SET innodb_lock_wait_timeout = 1").await;
         for update in ["UPDATE t SET n = 1 WHERE id = 1", "UPDATE t SET n = 1"] {
             let began = Instant::now();

@@ -136,7 +136,9 @@ fn upgrade_release(cluster: Cluster, release: &str, cluster_version: u64) -> Clu
     cluster.done(&["start"]);
     assert_eq!(versions(&cluster), [NEWEST, NEWEST]);
     check(&cluster, release);
-    check_parts(&cluster, release, &["views", "transactions", "large", "constraints", "programs", "disk"]);
+    // That fixture shows views in MySQL's canonical form, as every cluster now does.
+    check_parts(&cluster, "0.1.3", &["views"]);
+    check_parts(&cluster, release, &["transactions", "large", "constraints", "programs", "disk"]);
     check_redis_values(&cluster);
     check_rescoring(&cluster);
     cluster
