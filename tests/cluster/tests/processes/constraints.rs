@@ -54,10 +54,10 @@ fn a_new_constraint_waits_for_earlier_writers_and_fails_without_a_trace() {
             let add = format!("ALTER TABLE child ADD {constraint}");
             b.done("BEGIN").await;
             b.done("INSERT INTO child VALUES (1, 0)").await;
-            a.done("SET innodb_lock_wait_timeout = 1").await;
+            a.done("SET lock_wait_timeout = 1").await;
             assert_eq!(a.query(&add).await, Err(1205));
 
-            a.done("SET innodb_lock_wait_timeout = 50").await;
+            a.done("SET lock_wait_timeout = 50").await;
             a.send(&add).await;
             b.done("DO SLEEP(0.5)").await;
             b.done("COMMIT").await;

@@ -328,12 +328,12 @@ fn table_locks_outlast_idleness_and_report_a_failover() {
         create(&mut a, &mut b).await;
         a.done("LOCK TABLES t WRITE").await;
         sleep(Duration::from_secs(3)).await;
-        b.done("SET innodb_lock_wait_timeout = 1").await;
+        b.done("SET lock_wait_timeout = 1").await;
         assert_eq!(b.query("DELETE FROM t WHERE id = 1").await, Err(1205));
         a.done("DELETE FROM t WHERE id = 2").await;
 
         cluster.done(&["kill", "data1", "--host"]);
-        b.done("SET innodb_lock_wait_timeout = 20").await;
+        b.done("SET lock_wait_timeout = 20").await;
         b.done("INSERT INTO t VALUES (5, 5, 5)").await;
         for _ in 0..2 {
             assert_eq!(a.query("DELETE FROM t WHERE id = 3").await, Err(1213));
