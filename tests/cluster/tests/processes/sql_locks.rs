@@ -132,7 +132,9 @@ fn table_locks_exclude_writers() {
             ("v WRITE", "LOCK TABLES other READ"),
         ] {
             a.done(&format!("LOCK TABLES {lock}")).await;
-            b.done("SELECT * FROM t").await;
+            if lock.contains("t READ") {
+                b.done("SELECT * FROM t").await;
+            }
             b.send(write).await;
             assert_waits(&mut b).await;
             a.done(unlock).await;

@@ -125,15 +125,15 @@ fn a_transaction_sees_its_snapshot_and_its_own_writes() {
 }
 
 #[test]
-fn repeatable_read_is_serializable_unless_chosen_otherwise() {
+fn repeatable_read_can_be_made_serializable() {
     test(async |_, mut a, mut b| {
         fill(&mut a, 2).await;
         let (read, write) = ("SELECT MAX(n) FROM t", "UPDATE t SET n = n + 1 WHERE id = 1");
-        a.done("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await;
         assert_eq!(
             a.done("SELECT @@transaction_isolation, @@repeatable_read").await,
-            "REPEATABLE-READ,SERIALIZABLE"
+            "REPEATABLE-READ,SNAPSHOT"
         );
+        a.done("SET repeatable_read = 'serializable'").await;
         a.done("BEGIN").await;
         assert_eq!(a.done(read).await, "10");
         b.send(write).await;
