@@ -8,7 +8,6 @@ user of that name. Each round takes one privilege from one user, and runs every 
 """
 
 import os
-import re
 import sys
 from pathlib import Path
 
