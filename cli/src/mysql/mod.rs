@@ -156,7 +156,7 @@ enum Command {
         /// Undo the cutover if writes would pause for more than this many seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3600))]
         max_pause: u32,
-        /// Do not compare both sides first, even if that has not been done since the last schema change
+        /// Do not compare both sides first
         #[arg(long)]
         no_verify: bool,
         #[command(flatten)]

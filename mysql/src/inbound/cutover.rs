@@ -221,15 +221,14 @@ impl Cutover<'_> {
         Ok(State::read(console.handle(), self.name).await?.origin.databases.into_iter().collect())
     }
 
-    /// Compares both sides, unless that was done since the last schema change.
+    /// Compares both sides. An earlier comparison does not count, because the source can have taken writes that it has not logged.
     async fn verify(
         &self,
         console: &dyn Console,
         subject: &Subject<'_>,
         findings: &mut Findings,
     ) -> Result<()> {
-        let is_verified = Marks::read(console.handle(), self.name).await?.is_verified;
-        let Some(jobs) = self.verify_jobs.filter(|_| !is_verified) else { return Ok(()) };
+        let Some(jobs) = self.verify_jobs else { return Ok(()) };
         let verified = verify(console, self.name, self.settings, jobs).await.map_err(|error| {
             Error::new(format!(
                 "cannot compare both sides: {error}; nothing was changed, and --no-verify skips this step"

@@ -25,7 +25,7 @@ use twofold_stream::{
 use super::{
     Scope,
     accounts::Followed,
-    marks::{self, Mark, Marks},
+    marks::{self, Marks},
     source::{Settings, Source},
 };
 use crate::{Error, Result};
@@ -373,7 +373,6 @@ pub async fn change(handle: &Handle, name: &str, settings: &Settings, stored: Ve
                 "{settings} lacks transactions that the link has applied, up to {position}"
             )));
         }
-        marks::remove(handle, name, Mark::is_of_verification).await?;
         origin.identify(&mut source).await?;
         set_origin(handle, name, &origin).await?;
         Ok(sources::store(handle, name, stored).await?)

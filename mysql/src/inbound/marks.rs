@@ -18,8 +18,6 @@ use twofold_stream::{host, replication::link::NAME_MAX, rows};
 use crate::{Error, Result};
 
 const TABLE: &str = "mysql.replication_mysql_marks";
-const VERIFYING: &str = "verifying";
-const VERIFIED: &str = "verified";
 const UNCHECKED: &str = "unchecked ";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,17 +28,11 @@ pub(super) enum Mark {
     Unchecked(Object),
     /// The XA transaction with this ID is prepared, and has no rows of followed tables.
     Prepared(String),
-    /// The verification with this ID has begun, and no schema change has followed.
-    Verifying(String),
-    /// Such a verification has found no difference.
-    Verified,
+    /// Release 0.1.3 recorded verifications in rows with these fields. They are only deleted.
+    Verification([String; 3]),
 }
 
 impl Mark {
-    pub fn is_of_verification(&self) -> bool {
-        matches!(self, Mark::Verifying(_) | Mark::Verified)
-    }
-
     /// Its kind, a database and a name.
     fn fields(&self) -> [String; 3] {
         match self {
@@ -49,8 +41,7 @@ impl Mark {
                 [format!("{UNCHECKED}{}", kind.keyword()), name.database.clone(), name.table.clone()]
             }
             Mark::Prepared(xid) => ["prepared".into(), String::new(), xid.clone()],
-            Mark::Verifying(id) => [VERIFYING.into(), String::new(), id.clone()],
-            Mark::Verified => [VERIFIED.into(), String::new(), String::new()],
+            Mark::Verification(fields) => fields.clone(),
         }
     }
 
@@ -58,8 +49,7 @@ impl Mark {
         Ok(match &*kind {
             "stale" => Mark::Stale(TableName { database, table }),
             "prepared" => Mark::Prepared(table),
-            VERIFYING => Mark::Verifying(table),
-            VERIFIED => Mark::Verified,
+            "verifying" | "verified" => Mark::Verification([kind, database, table]),
             _ => match kind.strip_prefix(UNCHECKED).and_then(Kind::from_keyword) {
                 Some(kind) => Mark::Unchecked(Object { kind, name: TableName { database, table } }),
                 None => {
@@ -90,19 +80,14 @@ impl Mark {
     }
 
     /// Like [`Mark::insertion`], for a command.
-    pub fn write(&self, schema: &Schema, link: &str) -> Result<Operation> {
+    fn write(&self, schema: &Schema, link: &str) -> Result<Operation> {
         Ok(rows::write(schema, &self.key(link))?)
     }
 
     /// Like [`Mark::deletion`]. It fails with `NoSuchRow` if the mark is gone.
-    pub fn delete(&self, schema: &Schema, link: &str) -> Result<Operation> {
+    fn delete(&self, schema: &Schema, link: &str) -> Result<Operation> {
         Ok(rows::operation(schema, OperationKind::Delete, &self.key(link))?)
     }
-}
-
-/// The statement that makes a link count as not verified.
-pub(super) fn unverify(link: &str) -> String {
-    format!("DELETE FROM {TABLE} WHERE link = {} AND kind IN ('{VERIFYING}', '{VERIFIED}')", literal(link))
 }
 
 /// The table, which is created if it is missing.
@@ -131,10 +116,8 @@ pub(super) async fn add(handle: &Handle, link: &str, marks: &[Mark]) -> Result<(
     Ok(host::await_durable(handle, rows::transact(handle, &writes).await?.0).await?)
 }
 
-/// Removes those of a link's marks that are selected.
-pub(super) async fn remove(handle: &Handle, link: &str, is_selected: impl Fn(&Mark) -> bool) -> Result<()> {
-    let marks = list(handle, link).await?;
-    for mark in marks.iter().filter(|mark| is_selected(mark)) {
+pub(super) async fn remove_all(handle: &Handle, link: &str) -> Result<()> {
+    for mark in list(handle, link).await? {
         match rows::transact(handle, &[mark.delete(&schema(handle).await?, link)?]).await {
             Err(error) if error.code != twofold_proto::error::ErrorCode::NoSuchRow => {
                 return Err(error.into());
@@ -145,17 +128,12 @@ pub(super) async fn remove(handle: &Handle, link: &str, is_selected: impl Fn(&Ma
     Ok(())
 }
 
-pub(super) async fn remove_all(handle: &Handle, link: &str) -> Result<()> {
-    remove(handle, link, |_| true).await
-}
-
 /// The marks of a link.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Marks {
     pub stale: BTreeSet<TableName>,
     pub unchecked: BTreeSet<Object>,
     pub prepared: BTreeSet<String>,
-    pub is_verified: bool,
 }
 
 impl Marks {
@@ -177,8 +155,7 @@ impl Marks {
             Mark::Stale(name) => set(&mut self.stale, name, is_set),
             Mark::Unchecked(object) => set(&mut self.unchecked, object, is_set),
             Mark::Prepared(xid) => set(&mut self.prepared, xid, is_set),
-            Mark::Verifying(_) => true,
-            Mark::Verified => std::mem::replace(&mut self.is_verified, is_set) != is_set,
+            Mark::Verification(_) => false,
         }
     }
 }

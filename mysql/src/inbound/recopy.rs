@@ -117,7 +117,6 @@ pub async fn recopy(console: &dyn Console, name: &str, settings: &Settings, want
     };
     let names = with_dependents(&tables, wanted.iter().map(find).collect::<Result<_>>()?);
     definitions(handle, &mut source, &scope, &names).await?;
-    marks::remove(handle, name, Mark::is_of_verification).await?;
     marks::add(handle, name, &names.iter().cloned().map(Mark::Stale).collect::<Vec<_>>()).await?;
     // This makes the applier start again, without a pause.
     links::set_paused(handle, name, true).await?;

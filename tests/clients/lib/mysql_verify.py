@@ -106,11 +106,9 @@ def test_the_cutover_refuses_rows_that_differ():
         with Move(name, *TABLE) as move:
             move.start()
             plant(move, CHANGE)
-            # Neither a refused cutover nor a `verify` that has found differences counts as a verification.
-            for _ in range(2):
-                assert named(str(raises(Stopped, move.cut_over))) == {"shop.t"}
-                assert move.source("SELECT @@read_only + 0") == [("0",)]
-                assert_differences({"shop.t"})
+            assert named(str(raises(Stopped, move.cut_over))) == {"shop.t"}
+            assert move.source("SELECT @@read_only + 0") == [("0",)]
+            assert_differences({"shop.t"})
             move.follow(["INSERT INTO t VALUES (4, 4)"], "SELECT * FROM t WHERE id = 4")
 
 
@@ -133,19 +131,12 @@ def test_the_cutover_can_skip_the_comparison():
         move.back(["INSERT INTO t VALUES (4, 4)"], "SELECT * FROM t WHERE id = 4")
 
 
-def test_the_cutover_compares_unless_the_present_schema_is_verified():
-    for is_verified, statement, compares in [
-        (False, "INSERT INTO t VALUES (4, 4)", True),
-        (True, "INSERT INTO t VALUES (4, 4)", False),
-        (True, "ALTER TABLE t ADD w INT", True),
-    ]:
-        with Move("mysql", *TABLE) as move:
-            move.start()
-            if is_verified:
-                assert_agreement()
-            move.follow([statement], ROWS)
-            text = move.cut_over()
-            assert bool(re.search(COMPARED, text)) == compares, (is_verified, statement, text)
+def test_the_cutover_finds_a_difference_that_follows_a_verification():
+    with Move("mysql", *TABLE) as move:
+        move.start()
+        assert_agreement()
+        plant(move, CHANGE)
+        assert named(str(raises(Stopped, move.cut_over))) == {"shop.t"}
 
 
 def test_recopy_repairs_a_table():

@@ -23,7 +23,7 @@ use crate::{
         canonical::Draft,
         events,
         link::{self, FAILED, SKIPPED},
-        marks::{self, Mark},
+        marks::Mark,
         objects, recopy,
     },
 };
@@ -59,7 +59,6 @@ impl Applier<'_> {
         };
         // The earlier rows belong to the tables as they were.
         self.write().await?;
-        self.session.execute(marks::unverify(&self.link.name)).await?;
         if let Ok(definition) = &definition {
             // An operator's equivalent of a skipped change is meant to differ.
             self.mark_changed(definition, !is_skipped).await?;

@@ -64,7 +64,6 @@ impl Applier<'_> {
         if let Recopy::After(end) = &mut self.recopy {
             *end = self.source.position().await?;
         }
-        self.session.execute(marks::unverify(&self.link.name)).await?;
         let is_first = self.marks.stale.is_empty();
         for name in names {
             self.mark(Mark::Stale(name), true).await?;

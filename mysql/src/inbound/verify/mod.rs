@@ -6,14 +6,12 @@ mod snapshots;
 
 use std::collections::BTreeSet;
 
-use twofold_proto::{error::ErrorCode, format::ClusterVersion};
 use twofold_stream::host;
 
 pub use self::rows::NAMED_ROWS_MAX;
 use self::snapshots::Opened;
 use super::{
     Console, Scope, inventory, link,
-    marks::{self, Mark},
     source::{Settings, Source},
     way_back,
 };
@@ -67,26 +65,9 @@ pub async fn verify(console: &dyn Console, name: &str, settings: &Settings, jobs
     let (state, applied) = link::following(handle, name).await?;
     let (mut source, scope) = (Source::open(settings).await?, state.origin.scope());
     state.origin.check_server(&mut source, &applied).await?;
-    let begun = Mark::Verifying(format!("{:032x}", crate::log::random_number()?));
-    let opened = snapshots::of_link(console, name, settings, &scope, jobs, &begun).await?;
+    let opened = snapshots::of_link(console, name, settings, &scope, jobs).await?;
     let own = link::State::read(handle, name).await?.origin.databases;
-    let verified = compare(console, opened, &scope, own, Writer::Source).await?;
-    // An earlier release's applier would not remove the mark at a schema change.
-    if verified.agrees() && handle.cluster_version() >= ClusterVersion::V24 {
-        let schema = marks::schema(handle).await?;
-        match twofold_stream::rows::transact(
-            handle,
-            &[begun.delete(&schema, name)?, Mark::Verified.write(&schema, name)?],
-        )
-        .await
-        {
-            Err(error) if error.code != ErrorCode::NoSuchRow => return Err(error.into()),
-            _ => {}
-        }
-    } else {
-        marks::remove(handle, name, Mark::is_of_verification).await?;
-    }
-    Ok(verified)
+    compare(console, opened, &scope, own, Writer::Source).await
 }
 
 /// Whether there is a way back to compare with.

@@ -11,7 +11,7 @@ use crate::{
         Console, Scope, Session,
         channels::{Channel, LogPlace, WAY_BACK, log_place},
         link::{self, Hold},
-        marks::{self, Mark, Marks},
+        marks::Marks,
         snapshot::Snapshots,
         source::{Settings, Source},
     },
@@ -48,14 +48,13 @@ async fn begin_here(console: &dyn Console) -> Result<Box<dyn Session>> {
     Ok(session)
 }
 
-/// Holds a link at the position of the source's snapshots. `begun` is set at that position.
+/// Holds a link at the position of the source's snapshots.
 pub(super) async fn of_link(
     console: &dyn Console,
     name: &str,
     settings: &Settings,
     scope: &Scope,
     count: usize,
-    begun: &Mark,
 ) -> Result<Opened> {
     let handle = console.handle();
     for _ in 0..LINK_ATTEMPTS {
@@ -66,7 +65,7 @@ pub(super) async fn of_link(
             link::following(handle, name).await?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let opened = hold(console, name, settings, scope, count, begun).await;
+        let opened = hold(console, name, settings, scope, count).await;
         link::set_hold(handle, name, &Hold::None, HOLD_TIME).await?;
         if let Some(opened) = opened? {
             return Ok(opened);
@@ -83,7 +82,6 @@ async fn hold(
     settings: &Settings,
     scope: &Scope,
     count: usize,
-    begun: &Mark,
 ) -> Result<Option<Opened>> {
     let handle = console.handle();
     link::set_hold(handle, name, &Hold::Now, HOLD_TIME).await?;
@@ -110,7 +108,6 @@ async fn hold(
         }
         renew().await?;
     }
-    marks::add(handle, name, std::slice::from_ref(begun)).await?;
     let mut pairs = Vec::new();
     for source in readers {
         pairs.push(Pair { source, session: begin_here(console).await? });
