@@ -108,6 +108,10 @@ mod tests {
         assert!(diagnose(peer, server).is_none_or(|found| found == listed));
         assert_eq!(diagnose(server, ([192, 0, 2, 1], 1).into()), None, "a listener is no connection");
         drop(client);
+        // A child that another test has just forked keeps the socket open until it executes its program.
+        while tcp::find_connection(peer, server).is_some_and(|entry| entry.inode != 0) {
+            tokio::task::yield_now().await;
+        }
         assert_eq!(Origin::of(&accepted), Origin::OtherUser);
     }
 }
