@@ -27,7 +27,7 @@ ACCOUNTS, WRITERS, APIS = 40, 4, ["api1", "api2"]
 EXPECTED_ERRORS = {2003, 2006, 2013, 1205, 1213, 1180, 1297, 1412}
 IS_COMBINED = SEED % 2 == 1
 network = Network(data_nodes=4, is_combined=IS_COMBINED)
-cluster = Nodes(network, BIN, SCRATCH / "cluster")
+cluster = Nodes(network, BIN, SCRATCH / "cluster", "")
 threading.excepthook = lambda failure: problems.append(f"{failure.thread.name}: {failure.exc_value!r}")
 numbers, acknowledged, failed = itertools.count(), [], set()
 counts, problems, is_over = Counter(), [], threading.Event()
