@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pymysql
-from suite import run
+from suite import raises, run
 
 # The statistics of a table take a round trip once a second, so the fewest of several executions count.
 EXECUTIONS = 8
@@ -285,6 +285,22 @@ def test_a_write_of_many_ranges_reads_only_those() -> None:
     update = f"UPDATE posts SET views = views + 1 WHERE editor IN ({', '.join(map(str, range(800, 2800, 25)))})"
     assert min(increases("Twofold_round_trips", update)) == 2
     assert fewest_rows_read(update) < 500
+
+
+def test_a_write_of_many_ranges_in_a_transaction_reads_only_those_and_bars_phantoms() -> None:
+    update = f"UPDATE posts SET views = views + 1 WHERE editor IN ({', '.join(map(str, range(800, 2800, 25)))})"
+    counts, other = [], connect()
+    for _ in range(EXECUTIONS):
+        sql("BEGIN")
+        counts.append(rows_read(update))
+        sql("ROLLBACK")
+    assert min(counts) < 500, counts
+    sql("BEGIN")
+    assert affected(update) == 80
+    other.query("SET innodb_lock_wait_timeout = 1")
+    phantom = "INSERT INTO plans.posts (id, editor) VALUES (-1, 2000)"
+    assert raises(pymysql.MySQLError, lambda: other.query(phantom)).args[0] == 1205
+    sql("ROLLBACK")
 
 
 def test_workers_seek_past_duplicates() -> None:

@@ -23,8 +23,8 @@ use twofold_proto::{
 use super::{
     Env, Halt, LockUse, Route,
     pushed_write::{PlainWrite, RowChanges, write_of},
-    range_locks::RANGES_MAX,
-    read::Reader,
+    range_locks::{RANGES_MAX, RangeLocks},
+    read::{Path, Reader},
     transaction::{LARGE_REQUEST_ROWS, REQUEST_BYTES, failed, head},
 };
 use crate::{
@@ -134,10 +134,17 @@ impl<'e> Env<'e> {
         }
         let is_whole_table = matches!(ranges, [(range, None)] if *range == EntryRange::default());
         let narrower = is_whole_table.then(|| self.many_ranges(reader.scan)).flatten();
-        let narrower = narrower.and_then(|(index, ranges)| self.request_for(reader, index, &ranges));
-        let Some((mut request, hash)) = narrower.or_else(|| self.request_for(reader, index, ranges)) else {
+        let narrower = narrower
+            .and_then(|(index, ranges)| self.request_for(reader, index, &ranges, self.is_interactive));
+        // The scan would lock the whole table too, but it would also read all rows.
+        let locks_table = narrower.is_some() && self.is_interactive;
+        let Some((mut request, hash)) = narrower.or_else(|| self.request_for(reader, index, ranges, false))
+        else {
             return Ok(false);
         };
+        if locks_table {
+            RangeLocks::of(&Path::Table, reader.scan, self).take(reader.scan, self).await?;
+        }
         request.sees_pending = contended == Contended::AllVersions;
         let (mark, mut rows) = (self.backend.next_request(), (0, 0));
         let commits = !self.is_interactive && !request.is_resumable;
@@ -204,11 +211,13 @@ impl<'e> Env<'e> {
     }
 
     /// The request for the workers, and the hash that selects its TC, unless the scan needs something that they cannot do.
+    /// `locks_table` is whether the caller locks the whole table first, if the scan needs range locks.
     fn request_for(
         &mut self,
         reader: &Reader<'e>,
         index: IndexId,
         ranges: &[PlacedRange],
+        locks_table: bool,
     ) -> Option<(range_write::RangeWrite, KeyHash)> {
         // Deferred updates would need a request of their own.
         let has_deferred = self.backend.locked().is_some_and(|locked| locked.rows.has_unsent());
@@ -221,7 +230,7 @@ impl<'e> Env<'e> {
         if write.needs_order()
             || has_deferred
             || !(scan.returns_key() && reader.locks && reader.key_filters.is_empty() && reader.rows.is_none())
-            || self.range_lock(scan) != LockMode::None && !can_lock_ranges
+            || self.range_lock(scan) != LockMode::None && !(can_lock_ranges || locks_table)
             || self.may_have_written(scan.table.schema.id)
             || scan.table.schema.is_on_disk()
             || !self.is_interactive && !self.is_repeatable(Route::Transaction(End::Commit))
