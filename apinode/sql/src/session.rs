@@ -428,6 +428,10 @@ impl Session {
         self.sql.has_mysql_rules()
     }
 
+    pub(crate) fn profile(&self) -> SqlProfile {
+        self.sql.profile
+    }
+
     fn default_isolation(&self) -> Isolation {
         match self.sql.profile {
             SqlProfile::Innodb => Isolation::RepeatableRead,

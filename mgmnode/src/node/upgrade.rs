@@ -249,7 +249,6 @@ fn breaking_changes(catalog: &Definitions) -> Vec<String> {
         [
             "LOCK TABLES ... WRITE also blocks readers, and schema changes wait for transactions that have read the table",
             "Subqueries in SET, DO, CALL, IF and RETURN take shared locks",
-            "WITH CONSISTENT SNAPSHOT takes effect only at REPEATABLE READ",
         ]
         .map(String::from),
     );

@@ -205,6 +205,9 @@ def test_the_other_profile_changes_only_the_presets():
     holder("BEGIN")
     holder("SET @n = (SELECT id FROM kept WHERE id = 1)")
     assert suite.raises(pymysql.MySQLError, lambda: sql("DELETE FROM kept")).args[0] == 1205
+    holder("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+    sql("DELETE FROM kept")
+    assert holder("SELECT id FROM kept") == [(1,)]
     holder("COMMIT")
     twofold("config", "unset", "sql_profile")
     expect(INNODB)

@@ -1,5 +1,7 @@
 //! Begins and ends a session's transactions, and the statements within them.
 
+use twofold_proto::sql_profile::SqlProfile;
+
 use super::{
     metadata_locks::Encoder,
     open::{Open, unknown_savepoint},
@@ -122,8 +124,9 @@ impl Runner {
 
     /// WITH CONSISTENT SNAPSHOT, for the transaction that has just begun.
     async fn begin_snapshot(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
-        let has_mysql_rules = self.session.has_mysql_rules();
-        let applies = |open: &mut Open| match has_mysql_rules {
+        // Programs for the other profile begin their snapshots at its default level, READ COMMITTED.
+        let is_innodb = self.session.profile() == SqlProfile::Innodb;
+        let applies = |open: &mut Open| match is_innodb {
             true => open.level == Isolation::RepeatableRead,
             false => open.read_only || open.level != Isolation::Serializable,
         };
