@@ -713,6 +713,7 @@ pub struct Schema {
     is_link_target: bool,
     has_way_back: bool,
     has_normal_json: bool,
+    time_zone: Option<Arc<str>>,
     triggers: TriggerEvents,
     role: Role,
     row_bytes_max: usize,
@@ -792,6 +793,7 @@ impl Schema {
             is_link_target: false,
             has_way_back: false,
             has_normal_json: false,
+            time_zone: None,
             triggers: TriggerEvents::default(),
             role: Role::Ordinary,
             row_bytes_max,
@@ -915,6 +917,17 @@ impl Schema {
     #[must_use]
     pub fn with_normal_json(self, has_normal_json: bool) -> Schema {
         self.changed(|schema| schema.has_normal_json = has_normal_json)
+    }
+
+    /// The same schema in a cluster with this global time zone, in which its CHECK constraints see a TIMESTAMP.
+    #[must_use]
+    pub fn with_time_zone(self, name: Option<&str>) -> Schema {
+        self.changed(|schema| schema.time_zone = name.map(Arc::from))
+    }
+
+    /// See [`Schema::with_time_zone`].
+    pub fn time_zone(&self) -> Option<&str> {
+        self.time_zone.as_deref()
     }
 
     /// See [`Schema::with_normal_json`].

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::{Context, Function, Unary, json::normal_column, tree::Expr},
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -101,6 +102,18 @@ impl RowCheck {
         Ok(RowCheck { violation, sources: Source::all(schema, &columns, 0)?, null_tested, context })
     }
 
+    /// Like [`RowCheck::new`], for a CHECK constraint. Unlike a partition's condition, that sees a TIMESTAMP in the global time zone.
+    ///
+    /// # Errors
+    /// Those of [`RowCheck::new`].
+    pub fn of_constraint(check: &Check, schema: &Schema) -> Result<RowCheck, Malformed> {
+        let compiled = RowCheck::new(&check.program, schema)?;
+        Ok(match schema.time_zone().and_then(TimeZone::parse) {
+            Some(zone) => RowCheck { violation: in_zone(compiled.violation, &zone), ..compiled },
+            None => compiled,
+        })
+    }
+
     /// Whether two versions of a row agree in every column that the condition reads.
     pub fn has_same_inputs(&self, row: &RowRef<'_>, other: &RowRef<'_>) -> bool {
         let mut columns =
@@ -157,6 +170,15 @@ impl RowCheck {
         let result = self.violation.holds(&values, &self.context);
         self.context.warnings.take();
         result
+    }
+}
+
+/// The condition with each TIMESTAMP as a local time, except where it asks for the instant.
+fn in_zone(condition: Expr, zone: &TimeZone) -> Expr {
+    match condition {
+        Expr::Column(_, SqlType::Timestamp(_)) => condition.from_utc(zone),
+        Expr::Call(Function::UnixTime, _) => condition,
+        other => other.map_children(&mut |child| Ok(in_zone(child, zone))).expect("no child fails"),
     }
 }
 

@@ -142,7 +142,7 @@ impl RowExpressions {
 
 impl Expressions for RowExpressions {
     fn check(&self, check: &Check, row: &RowRef<'_>) -> Option<Result<(), Error>> {
-        Some(super::RowCheck::new(&check.program, row.schema()).ok()?.enforce(check, row))
+        Some(super::RowCheck::of_constraint(check, row.schema()).ok()?.enforce(check, row))
     }
 
     fn holds(&self, expression: &[u8], row: &RowRef<'_>) -> Option<bool> {

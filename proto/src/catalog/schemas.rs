@@ -30,6 +30,7 @@ impl Definitions {
         if self.replication != other.replication
             || self.sql_settings().is_read_only != other.sql_settings().is_read_only
             || self.sql_settings().has_mysql_rules() != other.sql_settings().has_mysql_rules()
+            || self.globals.time_zone() != other.globals.time_zone()
             || self.link_targets() != other.link_targets()
             || self.way_backs() != other.way_backs()
         {
@@ -70,6 +71,7 @@ impl Definitions {
             )
             .with_way_back(self.way_backs().of_table(&table.name).is_some())
             .with_normal_json(self.sql_settings().has_mysql_rules())
+            .with_time_zone(self.globals.time_zone())
             .with_parts(table.parts)
             .with_closed(self.closed.contains_key(&table.id)))
     }

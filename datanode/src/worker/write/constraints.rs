@@ -31,7 +31,7 @@ impl Checks {
     pub fn compile(schema: &Schema) -> Checks {
         let declared = schema.constraints().declared.checks.iter();
         let enforced = declared.filter(|check| check.state != CheckState::NotEnforced);
-        Checks(enforced.map(|check| (check.clone(), RowCheck::new(&check.program, schema))).collect())
+        Checks(enforced.map(|check| (check.clone(), RowCheck::of_constraint(check, schema))).collect())
     }
 
     /// Checks a row that is to be written with this expiry time, in place of `before`. It `is_checked` if its client has tested it.

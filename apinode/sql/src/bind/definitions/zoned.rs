@@ -58,7 +58,8 @@ impl Binder<'_> {
         Ok(is_zoned)
     }
 
-    /// Makes the statement refuse the rows that violate a CHECK constraint in the session's zone. Data nodes test them in UTC.
+    /// Makes the statement refuse the rows that violate a CHECK constraint in the session's zone. Data nodes test them in the
+    /// global zone. That is enough in UTC, in which dumps are loaded.
     pub(super) fn check_in_local_time(&self, table: &BoundTable) -> Result<(), SqlError> {
         let zone = self.session.time_zone();
         if zone.is_utc() || self.session.is_replica {

@@ -31,6 +31,7 @@ use crate::{
     error::{SqlError, codes},
     parse::text::quoted,
     runner::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease},
+    time_zone::TimeZone,
 };
 
 /// The name of each constraint, and whether it is a CHECK.
@@ -324,14 +325,20 @@ impl Runner {
             self.drain(parent).await?;
         }
         for key in keys {
-            if self.finds_row(&orphan_query(&table.name, key, catalog.table(&key.parent).is_ok())).await? {
+            if self
+                .finds_row(
+                    &orphan_query(&table.name, key, catalog.table(&key.parent).is_ok()),
+                    &TimeZone::default(),
+                )
+                .await?
+            {
                 return Err(key.violation(&table.name, ErrorCode::NoParentRow).into());
             }
         }
         for check in checks {
             let query =
                 format!("SELECT 1 FROM {} WHERE ({}) IS FALSE LIMIT 1", sql_name(&table.name), check.text);
-            if self.finds_row(&query).await? {
+            if self.finds_row(&query, &self.global_zone()).await? {
                 return Err(check.violation().into());
             }
         }
@@ -367,8 +374,9 @@ impl Runner {
     }
 
     /// Runs a query with default settings. It can be killed like the session's own.
-    async fn finds_row(&self, query: &str) -> Result<bool, SqlError> {
+    async fn finds_row(&self, query: &str, zone: &TimeZone) -> Result<bool, SqlError> {
         let mut runner = Runner::new(self.thread.clone(), self.presence.clone());
+        runner.session.use_time_zone(zone);
         match Box::pin(runner.on_ours(query, &[])).await {
             Ok(rows) => Ok(!rows.is_empty()),
             Err(Stop::Failed(error)) => Err(error),
