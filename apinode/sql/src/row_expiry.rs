@@ -16,6 +16,9 @@ use crate::{
 /// Its values are Unix times in milliseconds, or NULL for a row that does not expire.
 pub const COLUMN: &str = "_expiry_ms";
 
+/// With any options, `mysqldump` and `mariadb-dump` first send a statement that begins like this, and so does `twofold export`.
+pub const DUMP_BEGINNING: &str = "/*!40100 SET @@SQL_MODE=";
+
 /// Whether every session sees the column in this table: that of a Redis database or of memcached.
 ///
 /// Only dumps see it in the others, because applications would take it for one of their own. An INSERT can set it in any table.

@@ -284,6 +284,8 @@ pub struct Session {
     globals: Option<Arc<Globals>>,
     /// `long_query_time`, unless it is the API node's.
     pub(crate) long_query_time: Option<Duration>,
+    /// Whether the client has sent the first statement of a [dump](crate::row_expiry::DUMP_BEGINNING).
+    pub(crate) is_dumping: bool,
     /// `twofold_replica`: whether it may write the databases that follow a MySQL server.
     pub(crate) is_replica: bool,
     /// Whether there were such databases when the last statement began.
@@ -347,6 +349,7 @@ impl Session {
             temporary_tables: None,
             snapshot_repeatable_read: None,
             sql: SqlSettings::default(),
+            is_dumping: false,
             globals: None,
             long_query_time: None,
             is_replica: false,
@@ -662,11 +665,6 @@ impl Session {
             // Every zone has a name or offset that SET accepts.
             _ = self.set("time_zone", Some(&Datum::Text(zone.to_string())), &Context::default());
         }
-    }
-
-    /// Whether the client is a dump program or `twofold export`. Those set both of these variables, and applications do not.
-    pub(crate) fn is_dumping(&self) -> bool {
-        self.sql_mode == SqlMode::NONE && self.variables.contains_key("sql_quote_show_create")
     }
 
     /// Checks for some privilege on a database or on an object in it.

@@ -144,8 +144,8 @@ async fn table_query(
     table: &str,
     counts: bool,
 ) -> Result<(String, Option<u64>), Failure> {
-    // These are the settings of a dump, which lists the column of expiry times if the table needs it.
-    session.rows("SET sql_mode = '', sql_quote_show_create = 1".to_owned()).await?;
+    // This identifies a dump, for which a table lists the column of expiry times if it needs that.
+    session.rows("/*!40100 SET @@SQL_MODE='' */".to_owned()).await?;
     // This fails for system tables. The query itself reports any other cause.
     let key =
         session.rows(format!("SHOW INDEX FROM {table} WHERE Key_name = 'PRIMARY'")).await.unwrap_or_default();

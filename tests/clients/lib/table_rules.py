@@ -349,6 +349,8 @@ def test_dumps_and_exports_keep_expiry_times():
     assert before[2] == [expiry, 0] and len(sql("SHOW COLUMNS FROM leases.held")) == 6
     dump = subprocess.check_output(["mariadb-dump", *server, "--databases", "leases"])
     assert b"`_expiry_ms`" not in dump[dump.index(b"`plain`") :]
+    for option in "--skip-quote-names", "--compatible=ansi", "--xml":
+        assert str(expiry).encode() in subprocess.check_output(["mariadb-dump", *server, option, "leases", "held"]), option
     sql("DROP DATABASE leases")
     subprocess.run(["mariadb", *server], input=dump, check=True)
     assert state() == before

@@ -97,9 +97,11 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         if let Source::Text(text) = source
             && parameters.is_empty()
-            && is_named(text)
         {
-            return Box::pin(self.run_named(text, output)).await;
+            if is_named(text) {
+                return Box::pin(self.run_named(text, output)).await;
+            }
+            self.session.is_dumping |= text.starts_with(crate::row_expiry::DUMP_BEGINNING);
         }
         let mut running = Running {
             presence: self.presence.clone(),

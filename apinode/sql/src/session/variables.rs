@@ -285,10 +285,6 @@ impl Session {
                     (Words(words), Some(value)) if words.contains(&value.text().to_lowercase().as_str()) => {
                         Some(value.clone())
                     }
-                    // It keeps its value, but the assignment identifies a dump.
-                    (Inert, Some(value)) if known == "sql_quote_show_create" && flag(Some(value), true)? => {
-                        Some(true.into())
-                    }
                     (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
                     (Same, Some(value))
                         if OTHER_SPELLINGS.contains(&(known, &value.text().to_lowercase())) =>

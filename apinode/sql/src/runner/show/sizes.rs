@@ -70,7 +70,7 @@ impl Runner {
         &self,
         tables: &[(TableName, Arc<Schema>)],
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
-        if !self.session.is_dumping() || self.session.cluster_version < ClusterVersion::V25 {
+        if !self.session.is_dumping || self.session.cluster_version < ClusterVersion::V25 {
             return Ok(Vec::new());
         }
         let reports = self.inspect(Some(Subject::ExpiringTables)).await?.reports;
