@@ -105,6 +105,7 @@ impl<'r> Batches<'r> {
         let notation = Notation {
             numbers: Numbers { mark, prefers_comma: delimiter == b';' },
             dates: Dates { format: format.date_format.clone(), order: None },
+            has_utc_timestamps: format.time_zone.is_none(),
             nulls: format.null.clone(),
             escapes_formulas: (format.formula_escape || format.no_formula_escape)
                 .then_some(format.formula_escape),
@@ -163,8 +164,9 @@ impl<'r> Batches<'r> {
         }
         let mut is_needed = false;
         for (field, target) in record.fields.iter().zip(&self.targets) {
-            let column =
-                self.column(target).filter(|column| matches!(column.kind, Kind::Date | Kind::DateTime));
+            let column = self
+                .column(target)
+                .filter(|column| matches!(column.kind, Kind::Date | Kind::DateTime | Kind::Timestamp));
             match column.and_then(|_| dates::clue(field.text.trim())) {
                 Some(Clue::Proves(order, separator)) => {
                     self.notation.dates.order = Some((order, separator, record.line));

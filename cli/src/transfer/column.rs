@@ -19,6 +19,7 @@ pub enum Kind {
     Year,
     Date,
     DateTime,
+    Timestamp,
     Time,
     Bit,
     Binary,
@@ -37,7 +38,8 @@ impl Kind {
             Type::Double(..) => Kind::Double,
             Type::Year => Kind::Year,
             Type::Date => Kind::Date,
-            Type::DateTime(_) | Type::Timestamp(_) => Kind::DateTime,
+            Type::DateTime(_) => Kind::DateTime,
+            Type::Timestamp(_) => Kind::Timestamp,
             Type::Time(_) => Kind::Time,
             Type::Bit(_) => Kind::Bit,
             Type::Json => Kind::Json,
@@ -65,6 +67,8 @@ pub struct Column {
 pub struct Notation {
     pub numbers: Numbers,
     pub dates: dates::Dates,
+    /// Whether a TIMESTAMP without an offset is in UTC, instead of the session's zone.
+    pub has_utc_timestamps: bool,
     /// Further texts that mean NULL.
     pub nulls: Vec<String>,
     /// Whether an apostrophe before a formula is an escape; `None` if it is one only in marked rows, and unclear in others.
@@ -146,8 +150,17 @@ impl Column {
                 format!("{:e}", number.ok().filter(|number| number.is_finite()).ok_or("is out of range")?)
             }
             Kind::Time => format!("'{}'", dates::duration(text)?),
-            Kind::Date | Kind::DateTime => match dates::moment(text, &notation.dates)? {
-                dates::Moment { date, time: Some(time) } if self.kind == Kind::DateTime => {
+            Kind::Date | Kind::DateTime | Kind::Timestamp => match dates::moment(text, &notation.dates)? {
+                // The zero date takes no offset.
+                dates::Moment { date, time }
+                    if self.kind == Kind::Timestamp
+                        && notation.has_utc_timestamps
+                        && !date.starts_with("0000")
+                        && !time.as_ref().is_some_and(|time| time.contains(['+', '-'])) =>
+                {
+                    format!("'{date} {}+00:00'", time.as_deref().unwrap_or("00:00:00"))
+                }
+                dates::Moment { date, time: Some(time) } if self.kind != Kind::Date => {
                     format!("'{date} {time}'")
                 }
                 dates::Moment { time: Some(time), .. } if time.contains(|c| ('1'..='9').contains(&c)) => {

@@ -52,9 +52,6 @@ pub struct Import {
     /// Commit after this many rows, for files too large for one transaction
     #[arg(long, value_name = "ROWS")]
     commit_every: Option<NonZeroUsize>,
-    /// Time zone of TIMESTAMP values without an offset, such as Europe/Paris or +02:00
-    #[arg(long, default_value = "+00:00", value_name = "ZONE", allow_hyphen_values = true)]
-    time_zone: String,
     /// Do not check foreign keys, so that rows can come before those that they refer to
     #[arg(long)]
     no_foreign_key_checks: bool,
@@ -84,6 +81,9 @@ pub struct Format {
     /// Format of dates, as for strptime: %d/%m/%Y, %m/%d/%y [default: detect]
     #[arg(long, value_name = "FORMAT")]
     pub date_format: Option<String>,
+    /// Time zone of TIMESTAMP values without an offset, such as Europe/Paris or +02:00 [default: +00:00]
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
+    pub time_zone: Option<String>,
     /// The character before the decimals [default: detect]
     #[arg(long, value_enum, value_name = "MARK")]
     pub decimal_mark: Option<DecimalMark>,
@@ -191,7 +191,7 @@ impl Import {
         // Zero dates and an AUTO_INCREMENT value of 0 must survive a round trip.
         let settings = format!(
             "SET sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO', time_zone = {}, foreign_key_checks = {}, autocommit = 0",
-            column::string(&self.time_zone),
+            self.format.time_zone.as_deref().map_or("@@global.time_zone".into(), column::string),
             u8::from(!self.no_foreign_key_checks)
         );
         session.rows(settings).await?;
