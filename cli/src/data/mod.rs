@@ -8,6 +8,7 @@ pub mod values;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
+use twofold_expr::time_zone::TimeZone;
 use twofold_grpc::v1::{DescribeTableRequest, TableDefinition, twofold_client::TwofoldClient};
 use twofold_proto::config::{Address, GRPC_PORT};
 
@@ -228,10 +229,11 @@ async fn channel(api_nodes: &[Address], login: &Login, patience: Duration) -> Re
     Ok(channel)
 }
 
-async fn describe(client: &mut Client, name: &str) -> Result<TableDefinition, Failure> {
-    let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?;
-    let table = answer.into_inner().table;
-    table.ok_or_else(|| Failure(format!("the API node returned no definition for table {name}")))
+/// A table's definition, and the global time zone.
+async fn describe(client: &mut Client, name: &str) -> Result<(TableDefinition, TimeZone), Failure> {
+    let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?.into_inner();
+    let missing = || Failure(format!("the API node returned no definition for table {name}"));
+    Ok((answer.table.ok_or_else(missing)?, TimeZone::parse(&answer.time_zone).unwrap_or_default()))
 }
 
 impl Table {

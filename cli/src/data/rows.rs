@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tonic::Code;
+use twofold_expr::time_zone::TimeZone;
 use twofold_grpc::v1::{
     self as pb, ColumnDefinition, ExecuteRequest, Operation, ScanRequest, TableDefinition, Value,
     operation::Kind,
@@ -15,7 +16,7 @@ use crate::client::Failure;
 use super::{Client, describe, values};
 
 /// The values of a primary key.
-fn key(table: &TableDefinition, typed: &[String]) -> Result<Vec<Value>, Failure> {
+fn key(table: &TableDefinition, typed: &[String], zone: &TimeZone) -> Result<Vec<Value>, Failure> {
     let columns = &table.primary_key;
     if columns.len() != typed.len() {
         let (name, count) = (&table.name, counted(typed.len(), "value"));
@@ -24,7 +25,7 @@ fn key(table: &TableDefinition, typed: &[String]) -> Result<Vec<Value>, Failure>
             "the primary key of table {name} is ({columns}), but you specified {count}"
         )));
     }
-    columns.iter().zip(typed).map(|(column, text)| values::value(table, column, text, false)).collect()
+    columns.iter().zip(typed).map(|(column, text)| values::value(table, column, text, zone, false)).collect()
 }
 
 /// What an operation did; none if it needs a row and there is none.
@@ -40,8 +41,14 @@ async fn execute(client: &mut Client, table: &str, kind: Kind) -> Result<Option<
     result.map(Some).ok_or_else(|| Failure("the API node returned no result".into()))
 }
 
-fn print_row<'r>(row: impl Iterator<Item = (&'r ColumnDefinition, &'r Value)>, json: bool, separator: &str) {
-    let row: Vec<_> = row.map(|(column, value)| (&*column.name, values::decoded(column, value))).collect();
+fn print_row<'r>(
+    row: impl Iterator<Item = (&'r ColumnDefinition, &'r Value)>,
+    zone: &TimeZone,
+    json: bool,
+    separator: &str,
+) {
+    let row: Vec<_> =
+        row.map(|(column, value)| (&*column.name, values::decoded(column, value, zone))).collect();
     let columns = row.iter().map(|(name, value)| (*name, value, values::shown(value)));
     match json {
         true => print!("{}", values::object(columns)),
@@ -58,25 +65,25 @@ pub(super) async fn get(
     typed: &[String],
     json: bool,
 ) -> Result<bool, Failure> {
-    let table = describe(client, name).await?;
-    let read = pb::Read { key: key(&table, typed)?, ..pb::Read::default() };
+    let (table, zone) = describe(client, name).await?;
+    let read = pb::Read { key: key(&table, typed, &zone)?, ..pb::Read::default() };
     let result = execute(client, name, Kind::Read(read)).await?.filter(|result| result.existed);
     let Some(row) = result.and_then(|result| result.row) else { return Ok(false) };
     let missing = Value::default();
     let values =
         table.columns.iter().map(|column| (column, row.columns.get(&column.name).unwrap_or(&missing)));
-    print_row(values, json, "\n");
+    print_row(values, &zone, json, "\n");
     Ok(true)
 }
 
 pub(super) async fn set(client: &mut Client, name: &str, columns: &[String]) -> Result<(), Failure> {
-    let table = describe(client, name).await?;
+    let (table, zone) = describe(client, name).await?;
     let mut row = BTreeMap::new();
     for text in columns {
         let Some((column, typed)) = text.split_once('=') else {
             return Err(Failure(format!("'{text}': expected COLUMN=VALUE")));
         };
-        if row.insert(column.to_string(), values::value(&table, column, typed, true)?).is_some() {
+        if row.insert(column.to_string(), values::value(&table, column, typed, &zone, true)?).is_some() {
             return Err(Failure(format!("column {column} is specified more than once")));
         }
     }
@@ -85,18 +92,18 @@ pub(super) async fn set(client: &mut Client, name: &str, columns: &[String]) -> 
 }
 
 pub(super) async fn delete(client: &mut Client, name: &str, typed: &[String]) -> Result<bool, Failure> {
-    let table = describe(client, name).await?;
-    let delete = pb::Delete { key: key(&table, typed)?, ..pb::Delete::default() };
+    let (table, zone) = describe(client, name).await?;
+    let delete = pb::Delete { key: key(&table, typed, &zone)?, ..pb::Delete::default() };
     Ok(execute(client, name, Kind::Delete(delete)).await?.is_some())
 }
 
 pub(super) async fn scan(client: &mut Client, table: String, limit: u64, json: bool) -> Result<(), Failure> {
-    let columns = describe(client, &table).await?.columns;
+    let (TableDefinition { columns, .. }, zone) = describe(client, &table).await?;
     let names = Some(pb::Columns { names: columns.iter().map(|column| column.name.clone()).collect() });
     let request = ScanRequest { table, limit, columns: names, ..ScanRequest::default() };
     let mut answers = client.scan(request).await?.into_inner();
     while let Some(answer) = answers.message().await? {
-        answer.rows.iter().for_each(|row| print_row(columns.iter().zip(&row.values), json, " "));
+        answer.rows.iter().for_each(|row| print_row(columns.iter().zip(&row.values), &zone, json, " "));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use twofold_expr::{
     budget::Kept,
     expression::{Context, store::stored_value},
     temporal::DAY,
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -107,9 +108,15 @@ fn is_encoded(sql_type: SqlType) -> bool {
     matches!(sql_type, SqlType::Decimal { .. }) || sql_type.is_date_or_time()
 }
 
-/// The value of a column from its text in SQL, with times in UTC. Unless it `may_round`, it must fit the column exactly. The server
+/// The value of a column from its text in SQL, in a session with this time zone. Unless it `may_round`, it must fit the column exactly. The server
 /// reports what else does not fit.
-pub fn value(table: &TableDefinition, column: &str, text: &str, may_round: bool) -> Result<Value, Failure> {
+pub fn value(
+    table: &TableDefinition,
+    column: &str,
+    text: &str,
+    zone: &TimeZone,
+    may_round: bool,
+) -> Result<Value, Failure> {
     let wrong = |what: &str| Failure(format!("column {column}: '{text}' is not a valid {what}"));
     let Some(definition) = table.columns.iter().find(|definition| definition.name == column) else {
         let names: Vec<&str> = table.columns.iter().map(|definition| definition.name.as_str()).collect();
@@ -124,7 +131,7 @@ pub fn value(table: &TableDefinition, column: &str, text: &str, may_round: bool)
     }
     let (declared, sql_type) = declared(definition);
     let kind = match definition.r#type() {
-        _ if is_encoded(sql_type) => match encoded(&declared, sql_type, text, may_round) {
+        _ if is_encoded(sql_type) => match encoded(&declared, sql_type, text, zone, may_round) {
             Some(ValueRef::Int(number)) => Kind::IntValue(number),
             Some(ValueRef::Binary(bytes)) => Kind::BytesValue(bytes.into_owned().into()),
             _ => return Err(wrong(&sql_type.to_string())),
@@ -146,16 +153,30 @@ pub fn value(table: &TableDefinition, column: &str, text: &str, may_round: bool)
             Kind::FloatValue(text.parse().map_err(|_| wrong("number"))?)
         }
         ColumnType::Text => Kind::TextValue(text.into()),
-        ColumnType::Binary => Kind::BytesValue(text.as_bytes().to_vec().into()),
+        ColumnType::Binary => Kind::BytesValue(from_hexadecimal(text).unwrap_or_else(|| text.into()).into()),
         _ => Kind::IntValue(text.parse().map_err(|_| wrong("integer"))?),
     };
     Ok(Value { kind: Some(kind) })
 }
 
+/// The bytes of a text such as `0x00FF`.
+fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let byte = |pair: &[u8]| Some((digit(pair[0])? << 4 | digit(*pair.get(1)?)?) as u8);
+    text.strip_prefix("0x")?.as_bytes().chunks(2).map(byte).collect()
+}
+
 /// The stored form of a decimal, date or time.
-fn encoded(column: &ColumnDef, sql_type: SqlType, text: &str, may_round: bool) -> Option<ValueRef<'static>> {
-    let store =
-        |sql_type| stored_value(&text.into(), column, sql_type, 1, &Context::new(&[], Kept::default())).ok();
+fn encoded(
+    column: &ColumnDef,
+    sql_type: SqlType,
+    text: &str,
+    zone: &TimeZone,
+    may_round: bool,
+) -> Option<ValueRef<'static>> {
+    let mut context = Context::new(&[], Kept::default());
+    context.time_zone = zone.clone();
+    let store = |sql_type| stored_value(&text.into(), column, sql_type, 1, &context).ok();
     let stored = store(sql_type)?;
     let is_exact = match (sql_type, &stored) {
         (SqlType::Decimal { scale, .. }, _) => {
@@ -163,15 +184,19 @@ fn encoded(column: &ColumnDef, sql_type: SqlType, text: &str, may_round: bool) -
         }
         (SqlType::Date, &ValueRef::Int(days)) => store(SqlType::DateTime(6))? == ValueRef::Int(days * DAY),
         (SqlType::Time(_), _) => store(SqlType::Time(6))? == stored,
+        (SqlType::Timestamp(_), _) => store(SqlType::Timestamp(6))? == stored,
         _ => store(SqlType::DateTime(6))? == stored,
     };
     (may_round || is_exact).then_some(stored)
 }
 
 /// The value of a row operation as SQL returns it.
-pub fn decoded(column: &ColumnDefinition, value: &Value) -> Value {
+pub fn decoded(column: &ColumnDefinition, value: &Value, zone: &TimeZone) -> Value {
     let (declared, sql_type) = declared(column);
     let stored = match &value.kind {
+        Some(Kind::IntValue(instant)) if matches!(sql_type, SqlType::Timestamp(_)) => {
+            ValueRef::Int(zone.local(*instant))
+        }
         Some(Kind::IntValue(number)) if is_encoded(sql_type) => ValueRef::Int(*number),
         Some(Kind::BytesValue(bytes)) if is_encoded(sql_type) => ValueRef::from(&bytes[..]),
         // As an `f64`, 0.1 would gain nine digits.
@@ -195,8 +220,8 @@ pub fn shown(value: &Value) -> String {
         Some(Kind::FloatValue(value)) => value.to_string(),
         Some(Kind::TextValue(text)) => text.clone(),
         Some(Kind::BytesValue(bytes)) => match std::str::from_utf8(bytes) {
-            Ok(text) => text.into(),
-            Err(_) => bytes.escape_ascii().to_string(),
+            Ok(text) if !text.contains('\0') && from_hexadecimal(text).is_none() => text.into(),
+            _ => bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02X}")),
         },
     }
 }
@@ -268,30 +293,43 @@ mod tests {
             ("name", "Blåbær"),
             ("name", "NULL"),
             ("data", "abc"),
+            ("data", "0xFF00"),
+            ("data", "0x30783431"),
+            ("data", "0xZZ"),
             ("rate", "0.5"),
             ("on", "true"),
             ("day", "1969-12-29"),
         ] {
             let definition = table.columns.iter().find(|definition| definition.name == column).unwrap();
-            assert_eq!(shown(&decoded(definition, &value(&table, column, text, false).unwrap())), text);
+            assert_eq!(
+                shown(&decoded(
+                    definition,
+                    &value(&table, column, text, &TimeZone::default(), false).unwrap(),
+                    &TimeZone::default()
+                )),
+                text
+            );
         }
-        assert_eq!(value(&table, "name", "NULL", false).unwrap().kind, Some(Kind::NullValue(true)));
-        assert_eq!(shown(&Value { kind: Some(Kind::BytesValue(vec![0xff, b'a'].into())) }), "\\xffa");
+        assert_eq!(
+            value(&table, "name", "NULL", &TimeZone::default(), false).unwrap().kind,
+            Some(Kind::NullValue(true))
+        );
+        assert_eq!(shown(&Value { kind: Some(Kind::BytesValue(vec![0xff, b'a'].into())) }), "0xFF61");
     }
 
     #[test]
     fn values_that_do_not_fit_are_refused_in_words() {
         let table = table();
         assert_eq!(
-            refused(value(&table, "id", "-1", false)),
+            refused(value(&table, "id", "-1", &TimeZone::default(), false)),
             "column id: '-1' is not a valid unsigned integer"
         );
         assert_eq!(
-            refused(value(&table, "on", "yes", false)),
+            refused(value(&table, "on", "yes", &TimeZone::default(), false)),
             "column on: 'yes' is not a valid boolean (true or false)"
         );
         assert_eq!(
-            refused(value(&table, "idd", "1", false)),
+            refused(value(&table, "idd", "1", &TimeZone::default(), false)),
             "table t has no column idd; its columns are id, name, data, rate, on, day"
         );
     }

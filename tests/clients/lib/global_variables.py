@@ -123,8 +123,9 @@ def test_row_operations_have_timestamps_in_utc_and_the_clock_of_the_global_zone(
     instants = ["2024-01-01 05:00:00", "2024-11-03 05:30:00", "2024-11-03 06:30:00"]
     with changed("GLOBAL time_zone = 'America/New_York'"):
         for key, instant in enumerate(instants):
-            twofold("set", "times", f"id={key}", f"at={instant}")
+            twofold("set", "times", f"id={key}", f"at={instant}+00:00")
         twofold("export", "times", file)
+        assert "at=2024-01-01 00:00:00" in twofold("get", "times", "0")
         post("transaction", operations=[{"op": "insert", "table": "clocks", "row": {"id": 1}}])
         post("transaction", operations=[{"op": "update", "table": "clocks", "key": 1, "set": {"v": 1}}])
         ages = ", ".join(f"TIMESTAMPDIFF(HOUR, {at}, NOW())" for at in ["made", "changed", "day - INTERVAL 1 DAY"])
@@ -132,6 +133,33 @@ def test_row_operations_have_timestamps_in_utc_and_the_clock_of_the_global_zone(
     local = ["2024-01-01 00:00:00", "2024-11-03 01:30:00", "2024-11-03 01:30:00"]
     expected = [f"{key},{instants[key]},{local[key]}" for key in range(3)]
     assert file.read_text(encoding="utf-8-sig").splitlines()[1:] == expected
+
+
+def test_an_import_computes_columns_in_the_global_zone():
+    file, query = DIRECTORY / "days.csv", "SELECT id, UNIX_TIMESTAMP(at), day FROM days ORDER BY id"
+    with changed("GLOBAL time_zone = 'America/New_York'"):
+        sql = connect(SECOND)
+        sql("CREATE TABLE days (id INT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED)")
+        sql("INSERT INTO days (id, at) VALUES (1, '2024-01-01 23:00:00'), (2, '2024-11-03 06:30:00+00:00'), (3, NULL)")
+        before = sql(query)
+        twofold("export", "days", file)
+        sql("DELETE FROM days")
+        twofold("import", "days", file)
+        assert sql(query) == before
+
+
+def test_a_check_constraint_holds_in_the_global_zone_for_every_writer():
+    connect(FIRST)("CREATE TABLE office (id INT PRIMARY KEY, at TIMESTAMP NULL, CHECK (HOUR(at) BETWEEN 9 AND 17))")
+    with changed("GLOBAL time_zone = '+09:00'"):
+        sql = connect(SECOND)
+        sql("INSERT INTO office VALUES (1, '2024-01-02 10:00:00')")
+        twofold("set", "office", "id=2", "at=2024-01-02 11:00:00")
+        insert = {"op": "insert", "table": "office", "row": {"id": 3, "at": "2024-01-02 16:00:00"}}
+        assert "office_chk_1" in str(post("batch", operations=[insert]))
+        sql("ALTER TABLE office ADD CHECK (HOUR(at) > 9), ADD CHECK (UNIX_TIMESTAMP(at) % 86400 < 3 * 3600)")
+        sql("UPDATE office SET at = at + INTERVAL 1 MINUTE")
+        assert sql("SELECT HOUR(at) FROM office ORDER BY id") == [(10,), (11,)]
+        sql("DROP TABLE office")
 
 
 def test_a_ttl_reads_its_column_in_the_global_zone():

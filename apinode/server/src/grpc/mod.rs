@@ -522,6 +522,7 @@ impl twofold_server::Twofold for Twofold {
             table,
             version: schema.version,
             storage: storage.into(),
+            time_zone: schema.time_zone().unwrap_or_default().into(),
             durability: convert::durability_message(schema.durability).into(),
         }))
     }
