@@ -17,7 +17,7 @@ use crate::{
 pub const COLUMN: &str = "_expiry_ms";
 
 /// With any options, `mysqldump` and `mariadb-dump` first send a statement that begins like this, and so does `twofold export`.
-pub const DUMP_BEGINNING: &str = "/*!40100 SET @@SQL_MODE=";
+pub const DUMP_BEGINNING: &str = "SET @@SQL_MODE='";
 
 /// Whether every session sees the column in this table: that of a Redis database or of memcached.
 ///

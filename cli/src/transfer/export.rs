@@ -145,7 +145,7 @@ async fn table_query(
     counts: bool,
 ) -> Result<(String, Option<u64>), Failure> {
     // This identifies a dump, for which a table lists the column of expiry times if it needs that.
-    session.rows("/*!40100 SET @@SQL_MODE='' */".to_owned()).await?;
+    session.rows("SET @@SQL_MODE=''".to_owned()).await?;
     // This fails for system tables. The query itself reports any other cause.
     let key =
         session.rows(format!("SHOW INDEX FROM {table} WHERE Key_name = 'PRIMARY'")).await.unwrap_or_default();

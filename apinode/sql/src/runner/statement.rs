@@ -101,7 +101,7 @@ impl Runner {
             if is_named(text) {
                 return Box::pin(self.run_named(text, output)).await;
             }
-            self.session.is_dumping |= text.starts_with(crate::row_expiry::DUMP_BEGINNING);
+            self.session.is_dumping |= text.trim_ascii_start().starts_with(crate::row_expiry::DUMP_BEGINNING);
         }
         let mut running = Running {
             presence: self.presence.clone(),
