@@ -159,6 +159,11 @@ pub fn value(
     Ok(Value { kind: Some(kind) })
 }
 
+/// Whether an argument with this text stands for the same bytes.
+fn is_plain(text: &str) -> bool {
+    !text.contains('\0') && from_hexadecimal(text).is_none()
+}
+
 /// The bytes of a text such as `0x00FF`.
 fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
@@ -199,6 +204,10 @@ pub fn decoded(column: &ColumnDefinition, value: &Value, zone: &TimeZone) -> Val
         }
         Some(Kind::IntValue(number)) if is_encoded(sql_type) => ValueRef::Int(*number),
         Some(Kind::BytesValue(bytes)) if is_encoded(sql_type) => ValueRef::from(&bytes[..]),
+        Some(Kind::BytesValue(bytes)) if !str::from_utf8(bytes).is_ok_and(is_plain) => {
+            let text = bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02X}"));
+            return Value { kind: Some(Kind::TextValue(text)) };
+        }
         // As an `f64`, 0.1 would gain nine digits.
         Some(Kind::FloatValue(number)) if column.r#type() == ColumnType::Float32 => {
             let shortest = (*number as f32).to_string().parse().unwrap_or(*number);
@@ -220,8 +229,8 @@ pub fn shown(value: &Value) -> String {
         Some(Kind::FloatValue(value)) => value.to_string(),
         Some(Kind::TextValue(text)) => text.clone(),
         Some(Kind::BytesValue(bytes)) => match std::str::from_utf8(bytes) {
-            Ok(text) if !text.contains('\0') && from_hexadecimal(text).is_none() => text.into(),
-            _ => bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02X}")),
+            Ok(text) => text.into(),
+            Err(_) => bytes.escape_ascii().to_string(),
         },
     }
 }
@@ -314,7 +323,7 @@ mod tests {
             value(&table, "name", "NULL", &TimeZone::default(), false).unwrap().kind,
             Some(Kind::NullValue(true))
         );
-        assert_eq!(shown(&Value { kind: Some(Kind::BytesValue(vec![0xff, b'a'].into())) }), "0xFF61");
+        assert_eq!(shown(&Value { kind: Some(Kind::BytesValue(vec![0xff, b'a'].into())) }), "\\xffa");
     }
 
     #[test]
