@@ -33,6 +33,7 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
+use super::action_order;
 use crate::worker::{
     participant::{Found, Results, search},
     upkeep::Tables,
@@ -77,7 +78,12 @@ struct Removal {
     old: Vec<Value>,
     /// Empty if the parent was deleted.
     new: Vec<Value>,
+    /// The number of foreign keys that must wait for this one; see [`action_order`].
+    later_keys: usize,
 }
+
+/// Work with a greater value comes first.
+type Priority = (usize, usize, bool);
 
 impl Removal {
     fn action(&self) -> ReferentialAction {
@@ -90,9 +96,9 @@ impl Removal {
         if self.child_version < child.oldest_version() { Err(stale(child.id)) } else { Ok(child) }
     }
 
-    /// Deeper work comes first. At each depth cascades come first, because they may remove rows that would restrict.
-    fn priority(&self) -> (usize, bool) {
-        (self.depth, self.action().writes())
+    /// Deeper work comes first. Where the order of the foreign keys is free, cascades precede checks.
+    fn priority(&self) -> Priority {
+        (self.depth, self.later_keys, self.action().writes())
     }
 
     /// Whether it writes its children. Otherwise, finding one is an error.
@@ -177,7 +183,9 @@ pub(super) struct ForeignKeys {
     reported: Vec<Reported>,
     /// The reads that lock parents, by table and key, so that all statements lock them in the same order.
     parents: BTreeMap<(TableId, Vec<u8>), (Step, Operation)>,
-    levels: BTreeMap<(usize, bool), Level>,
+    levels: BTreeMap<Priority, Level>,
+    /// The results of [`action_order::matters`], by its arguments.
+    is_ordered: BTreeMap<(TableId, bool), bool>,
     /// The second halves of changes of primary keys.
     reinserts: VecDeque<(Arc<Removal>, Operation)>,
     /// The current round. An operation that yields to a lock wait runs again, so results count only when the round is over.
@@ -403,8 +411,20 @@ impl ForeignKeys {
             return Ok(());
         };
         let (origin, depth) = (change.origin, change.depth + 1);
-        let removal =
-            Arc::new(Removal { origin, depth, relation, child_version: child.version, old: values, new });
+        let parent = relation.parent.as_ref().map(|key| key.table).filter(|&parent| {
+            let matters = || action_order::matters(parent, new.is_empty(), tables);
+            *self.is_ordered.entry((parent, new.is_empty())).or_insert_with(matters)
+        });
+        let later_keys = parent.map_or(0, |parent| action_order::later_keys(&relation, parent, tables));
+        let removal = Arc::new(Removal {
+            origin,
+            depth,
+            relation,
+            child_version: child.version,
+            old: values,
+            new,
+            later_keys,
+        });
         let limit = if removal.writes() { SEARCH_ROWS_MAX } else { SEARCH_ROWS_MIN };
         self.level(&removal).searches.push_back(Search { removal, partition: None, range, limit });
         Ok(())

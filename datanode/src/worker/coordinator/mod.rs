@@ -16,6 +16,7 @@
 //! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
 
 mod abort;
+mod action_order;
 mod answers;
 mod backfill;
 mod blind;
