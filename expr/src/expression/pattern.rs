@@ -5,7 +5,11 @@ use std::fmt;
 use regex::RegexBuilder;
 use twofold_proto::collation::{Collation, Collator};
 
-use super::{Context, Function, regex_engine::Regex, tree::Expr};
+use super::{
+    Context, Function,
+    regex_engine::{END_GROUP, Regex},
+    tree::Expr,
+};
 use crate::{
     error::{SqlError, codes},
     value::Datum,
@@ -22,8 +26,6 @@ pub(super) struct Flags {
     pub dot_matches_all: bool,
     /// Whether only a line feed ends a line.
     pub unix_lines: bool,
-    /// Whether only the existence of a match matters, and not its extent.
-    pub tests_only: bool,
 }
 
 /// A regular expression, compiled.
@@ -54,8 +56,7 @@ impl Context<'_> {
     /// # Errors
     /// 1139 for one that makes no sense, or is too large.
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
-        let flags =
-            Flags { exact: self.collator().is_case_sensitive(), tests_only: true, ..Flags::default() };
+        let flags = Flags { exact: self.collator().is_case_sensitive(), ..Flags::default() };
         self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))?
     }
 
@@ -81,7 +82,7 @@ impl Context<'_> {
         if let Some(known) = known.as_ref().filter(is_same) {
             return Ok(search(&known.regex));
         }
-        let (translated, backtracks) = translate(pattern, flags)?;
+        let (translated, backtracks) = translate(pattern, flags, false)?;
         if backtracks {
             let compiled = fancy_regex::RegexBuilder::new(&translated)
                 .crlf(!flags.unix_lines)
@@ -144,15 +145,18 @@ pub(crate) fn backtracks(expr: &Expr) -> bool {
     let pattern =
         pattern.filter(|it| it.is_constant()).and_then(|it| it.evaluate(&[], &Context::default()).ok());
     let mut found =
-        pattern.is_some_and(|it| matches!(translate(&it.text(), Flags::default()), Ok((_, true))));
+        pattern.is_some_and(|it| matches!(translate(&it.text(), Flags::default(), false), Ok((_, true))));
     expr.each_child(&mut |child| found = found || backtracks(child));
     found
 }
 
 /// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate. Also returns
-/// whether the pattern needs backtracking.
-fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
+/// whether the pattern needs backtracking, in which case it is rewritten with `looks_ahead`.
+fn translate(pattern: &str, flags: Flags, looks_ahead: bool) -> Result<(String, bool), SqlError> {
     let mut backtracks = false;
+    // With the flag R, `$` does not match within CRLF.
+    let line_break =
+        if flags.unix_lines { r"\n" } else { r"(?:(?mR:$)(?:\r\n|[\n\r])|[\x0b\x0c\x{85}\p{Zl}\p{Zp}])" };
     let (mut translated, mut rest, mut brackets) = (String::new(), pattern, 0usize);
     while let Some(next) = rest.chars().next() {
         let refused =
@@ -186,8 +190,17 @@ fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
                 brackets = brackets.saturating_sub(1);
                 (1, "]")
             }
-            // ICU's `$` also matches before a final line break. Without lookahead, the break has to be part of the match.
-            [b'$', ..] if brackets == 0 && flags.tests_only && !flags.multi_line => (1, r"(?:\r?\n?$)"),
+            // ICU's `$` also matches before a final line break.
+            [b'$', ..] if brackets == 0 && !flags.multi_line => {
+                backtracks |= !is_end_of_match(&rest[1..]);
+                (
+                    1,
+                    &*match looks_ahead {
+                        true => format!(r"(?:$|(?={line_break}\z))"),
+                        false => format!(r"(?:$|(?<{END_GROUP}{}>){line_break}\z)", rest.len()),
+                    },
+                )
+            }
             _ => (next.len_utf8(), &rest[..next.len_utf8()]),
         };
         translated += replacement;
@@ -199,7 +212,25 @@ fn translate(pattern: &str, flags: Flags) -> Result<(String, bool), SqlError> {
         );
         return Err(SqlError::new(codes::BAD_PATTERN, text));
     }
-    Ok((translated, backtracks))
+    if backtracks && !looks_ahead { translate(pattern, flags, true) } else { Ok((translated, backtracks)) }
+}
+
+/// Whether the rest of a pattern only closes groups and offers alternatives, so that a match cannot go on in it.
+fn is_end_of_match(rest: &str) -> bool {
+    // The open groups of the alternative that is being skipped.
+    let (mut skipped, mut bytes) = (None::<usize>, rest.bytes());
+    while let Some(byte) = bytes.next() {
+        match (byte, skipped) {
+            (b'|', None) => skipped = Some(0),
+            (b')' | b'?', None) => {}
+            (_, None) => return false,
+            (b'\\', _) => _ = bytes.next(),
+            (b'(', Some(open)) => skipped = Some(open + 1),
+            (b')', Some(open)) => skipped = open.checked_sub(1),
+            _ => {}
+        }
+    }
+    true
 }
 
 /// The string with one character for each of its bytes.

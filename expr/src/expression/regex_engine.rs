@@ -4,6 +4,13 @@ use std::ops::Range;
 
 use crate::error::{SqlError, codes};
 
+/// The linear engine cannot look ahead. A pattern reads on instead, after an empty group whose name has this prefix. The match ends there.
+pub(super) const END_GROUP: &str = "_end_of_match_";
+
+fn is_end_group(name: Option<&str>) -> bool {
+    name.is_some_and(|name| name.starts_with(END_GROUP))
+}
+
 #[derive(Debug)]
 pub(super) enum Regex {
     Linear(regex::Regex),
@@ -40,9 +47,16 @@ impl Regex {
     /// The first match from an offset on.
     pub fn captures_at(&self, text: &str, from: usize) -> Result<Option<Captures>, SqlError> {
         Ok(match self {
-            Regex::Linear(regex) => regex
-                .captures_at(text, from)
-                .map(|all| Captures(all.iter().map(|group| Some(group?.range())).collect())),
+            Regex::Linear(regex) => regex.captures_at(text, from).map(|all| {
+                let groups = |ends: bool| {
+                    let named = all.iter().zip(regex.capture_names());
+                    named.filter(move |(_, name)| is_end_group(*name) == ends).map(|(group, _)| group)
+                };
+                let end = groups(true).flatten().next().map_or(text.len(), |group| group.start());
+                Captures(
+                    groups(false).map(|group| Some(group?.start().min(end)..group?.end().min(end))).collect(),
+                )
+            }),
             Regex::Backtracking(regex) => {
                 let found = regex.captures_from_pos(text, from).map_err(|_| too_much_backtracking())?;
                 found.map(|all| Captures(all.iter().map(|group| Some(group?.range())).collect()))
@@ -53,7 +67,9 @@ impl Regex {
     /// The number of the group with this name.
     pub fn group_named(&self, name: &str) -> Option<usize> {
         match self {
-            Regex::Linear(regex) => regex.capture_names().position(|own| own == Some(name)),
+            Regex::Linear(regex) => {
+                regex.capture_names().filter(|own| !is_end_group(*own)).position(|own| own == Some(name))
+            }
             Regex::Backtracking(regex) => regex.capture_names().position(|own| own == Some(name)),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Call, Function};
+use super::Call;
 use crate::{
     error::{SqlError, codes},
     expression::{
@@ -51,7 +51,6 @@ impl<'c> Search<'c> {
         let call = self.call;
         let exact = self.binary || call.context.collator().is_case_sensitive();
         let mut flags = Flags { exact, ..Flags::default() };
-        flags.tests_only = call.function == Function::Regexp;
         for letter in call.values.get(options).map(Datum::text).unwrap_or_default().chars() {
             match letter {
                 'c' | 'i' => flags.exact = letter == 'c',

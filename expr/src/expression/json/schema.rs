@@ -143,7 +143,7 @@ impl Validator<'_> {
     /// `None` for an invalid pattern.
     fn matches(&self, pattern: &str, text: &str) -> Result<Option<bool>, SqlError> {
         self.meter.step(PATTERN_STEPS + text.len())?;
-        let flags = Flags { exact: true, tests_only: true, ..Flags::default() };
+        let flags = Flags { exact: true, ..Flags::default() };
         self.context.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text)).ok().transpose()
     }
 
