@@ -202,17 +202,22 @@ impl Encoding {
         }
     }
 
-    /// The collation that a client names when it logs in. Drivers choose that number by themselves, so an unsupported collation of
-    /// a supported character set gives the set's default.
+    /// The collation that a client names when it logs in.
     ///
     /// # Errors
-    /// 1115 if the character set is not supported.
+    /// 1115 if the character set is not supported, and 1273 if only the collation is not.
     pub fn from_id(id: u16) -> Result<Encoding, SqlError> {
-        Encoding::find(|_, known| known == id).or(Charset::from_id(id).map(Encoding::from)).ok_or_else(|| {
-            let text = format!(
-                "Unsupported character set (collation {id}): connect with utf8mb4, utf8mb3, latin1, ascii or binary"
-            );
-            SqlError::new(codes::UNKNOWN_CHARSET, text)
+        Encoding::find(|_, known| known == id).ok_or_else(|| match Charset::from_id(id).map(Encoding::from) {
+            Some(default) => {
+                let text = format!("Unsupported collation (number {id}): connect with another, such as {}", default.name);
+                SqlError::new(codes::UNKNOWN_COLLATION, text)
+            }
+            None => {
+                let text = format!(
+                    "Unsupported character set (collation {id}): connect with utf8mb4, utf8mb3, latin1, ascii or binary"
+                );
+                SqlError::new(codes::UNKNOWN_CHARSET, text)
+            }
         })
     }
 }

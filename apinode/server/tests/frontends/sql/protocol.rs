@@ -161,6 +161,9 @@ fn a_latin1_connection_is_converted_in_both_directions() {
     assert_eq!(refused, [1235, 1115, 1253]);
     utf8.command(CHANGE_USER, b"root\0\0d\0\x1c\0");
     assert_eq!(utf8.heard().number(), 1115);
+    // `latin1_german2_ci`, in which `ä` equals `ae`.
+    latin1.command(CHANGE_USER, b"root\0\0d\0\x1f\0");
+    assert_eq!(latin1.heard().number(), 1273);
 }
 
 #[test]
