@@ -109,9 +109,12 @@ mod tests {
         assert_eq!(diagnose(server, ([192, 0, 2, 1], 1).into()), None, "a listener is no connection");
         drop(client);
         // A child that another test has just forked keeps the socket open until it executes its program.
-        while tcp::find_connection(peer, server).is_some_and(|entry| entry.inode != 0) {
-            tokio::task::yield_now().await;
-        }
+        let closed = async {
+            while tcp::find_connection(peer, server).is_some_and(|entry| entry.inode != 0) {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(60), closed).await.expect("the socket closes");
         assert_eq!(Origin::of(&accepted), Origin::OtherUser);
     }
 }

@@ -31,7 +31,7 @@ pub mod relocate;
 mod rewrite;
 #[doc(hidden)]
 pub mod role;
-mod row_expiry;
+pub mod row_expiry;
 #[doc(hidden)]
 pub mod runner;
 pub mod session;

@@ -233,7 +233,15 @@ async fn channel(api_nodes: &[Address], login: &Login, patience: Duration) -> Re
 async fn describe(client: &mut Client, name: &str) -> Result<(TableDefinition, TimeZone), Failure> {
     let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?.into_inner();
     let missing = || Failure(format!("the API node returned no definition for table {name}"));
-    Ok((answer.table.ok_or_else(missing)?, TimeZone::parse(&answer.time_zone).unwrap_or_default()))
+    let zone = match &*answer.time_zone {
+        "" => TimeZone::default(),
+        zone => TimeZone::parse(zone).ok_or_else(|| {
+            Failure(format!(
+                "the cluster's time zone {zone} is unknown here: use the cluster's release of twofold"
+            ))
+        })?,
+    };
+    Ok((answer.table.ok_or_else(missing)?, zone))
 }
 
 impl Table {

@@ -1,5 +1,6 @@
 //! Values and columns as people type and read them.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use twofold_expr::{
     budget::Kept,
     expression::{Context, store::stored_value},
@@ -166,9 +167,7 @@ fn is_plain(text: &str) -> bool {
 
 /// The bytes of a text such as `0x00FF`.
 fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |pair: &[u8]| Some((digit(pair[0])? << 4 | digit(*pair.get(1)?)?) as u8);
-    text.strip_prefix("0x")?.as_bytes().chunks(2).map(byte).collect()
+    HEXLOWER_PERMISSIVE.decode(text.strip_prefix("0x")?.as_bytes()).ok()
 }
 
 /// The stored form of a decimal, date or time.

@@ -1,5 +1,6 @@
 //! A table's columns, and the SQL value that a field has in each.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use twofold_grpc::v1::value::Kind as Parameter;
 use twofold_proto::catalog::DeclaredType;
 
@@ -89,15 +90,12 @@ pub fn string(text: &str) -> String {
 
 fn hexadecimal(text: &str) -> Result<Value, String> {
     let digits = ["0x", "0X", "\\x"].iter().find_map(|prefix| text.strip_prefix(prefix));
-    let digits = digits
-        .filter(|digits| digits.len() % 2 == 0 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        .ok_or("is not binary data of the form 0x00FF")?;
-    if digits.len() <= LITERAL_BYTES_MAX {
-        return Ok(Value::Literal(format!("X'{digits}'")));
-    }
-    let bytes =
-        (0..digits.len()).step_by(2).filter_map(|at| u8::from_str_radix(&digits[at..at + 2], 16).ok());
-    Ok(Value::Parameter(Parameter::BytesValue(bytes.collect())))
+    let decoded =
+        digits.and_then(|digits| Some((digits, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)));
+    Ok(match decoded.ok_or("is not binary data of the form 0x00FF")? {
+        (digits, _) if digits.len() <= LITERAL_BYTES_MAX => Value::Literal(format!("X'{digits}'")),
+        (_, bytes) => Value::Parameter(Parameter::BytesValue(bytes.into())),
+    })
 }
 
 impl Column {

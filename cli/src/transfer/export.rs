@@ -10,6 +10,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use twofold_grpc::v1::{SqlRequest, Value, value::Kind as ValueKind};
 use twofold_proto::error::counted;
+use twofold_sql::row_expiry::DUMP_BEGINNING;
 
 use super::{
     DEFAULT_DATABASE, NULL, column::Kind, destination::Destination, formula, interruptible, progress, quoted,
@@ -144,8 +145,8 @@ async fn table_query(
     table: &str,
     counts: bool,
 ) -> Result<(String, Option<u64>), Failure> {
-    // This identifies a dump, for which a table lists the column of expiry times if it needs that.
-    session.rows("SET @@SQL_MODE=''".to_owned()).await?;
+    // For a dump, a table lists the column of expiry times if it needs that.
+    session.rows(format!("{DUMP_BEGINNING}'")).await?;
     // This fails for system tables. The query itself reports any other cause.
     let key =
         session.rows(format!("SHOW INDEX FROM {table} WHERE Key_name = 'PRIMARY'")).await.unwrap_or_default();

@@ -12,7 +12,7 @@ use twofold_sql::{
     collator,
     error::{SqlError, codes},
     information::{programs, views},
-    parse::parse_in,
+    parse::{ENGINES_WITHOUT_ROWS, parse_in},
     runner::Tables,
     session::{Identity, Session},
     sql_mode::SqlMode,
@@ -177,7 +177,7 @@ impl Canonical {
         let is_long_unique = |line: &str| line.starts_with("  UNIQUE KEY") && line.contains(") USING HASH");
         Some(match () {
             () if definition.object.kind != Kind::Table => return None,
-            () if ["BLACKHOLE", "FEDERATED", "MRG_MyISAM", "SPIDER", "CONNECT"].iter().any(|name| name.eq_ignore_ascii_case(engine)) => {
+            () if ENGINES_WITHOUT_ROWS.iter().any(|name| name.eq_ignore_ascii_case(engine)) => {
                 format!("the log does not have the rows of the engine {engine}; convert the table to InnoDB")
             }
             () if !is_mariadb => return None,

@@ -56,7 +56,7 @@ const TEXT_OPTIONS: [(&str, &str); 8] = [
 ];
 
 /// An ordinary table in place of one of these would give other results.
-const ENGINES_WITHOUT_ROWS: [&str; 6] =
+pub const ENGINES_WITHOUT_ROWS: [&str; 6] =
     ["BLACKHOLE", "FEDERATED", "MERGE", "MRG_MyISAM", "SPIDER", "CONNECT"];
 
 impl Parser<'_> {

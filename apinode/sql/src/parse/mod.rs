@@ -69,6 +69,7 @@ use std::collections::BTreeSet;
 
 use sqlparser::{ast, tokenizer::Location};
 
+pub use self::define::ENGINES_WITHOUT_ROWS;
 pub(crate) use self::{parser::Parser, query::query_of_table, scanner::Scanner, session::ALL_VARIABLES};
 use self::{partition::Partitioning, rows::PlainRows, scanner::Parse};
 use super::{

@@ -65,8 +65,9 @@ impl Binder<'_> {
         if zone.is_utc() || self.session.is_replica {
             return Ok(());
         }
+        let is_global = table.schema.time_zone().and_then(TimeZone::parse).as_ref() == Some(zone);
         let is_zoned = |at: u16| {
-            matches!(table.sql_type(at.into()), SqlType::Timestamp(_))
+            !is_global && matches!(table.sql_type(at.into()), SqlType::Timestamp(_))
                 || table.local_column(at.into()).is_some()
         };
         let checks = table.schema.constraints().declared.checks.iter();

@@ -52,8 +52,7 @@ impl Runner {
     /// Runs a statement on our own tables, with these values.
     pub(crate) async fn on_ours(&mut self, text: &str, values: &[Datum]) -> Result<Vec<Vec<Datum>>, Stop> {
         let (statement, _) = self.bind_now(&parse(text)?, values)?;
-        let mut context = Context::new(values, Kept::default());
-        context.time_zone = self.session.time_zone().clone();
+        let context = self.session.context(values, Kept::default());
         let mut rows = Collected::default();
         self.run_query(&statement, None, &context, &mut Output::new(&mut rows)).await?;
         Ok(rows.0)
