@@ -134,6 +134,8 @@ pub enum Derivation {
     /// cannot infer it: the planner is not given the connection's strength, and a view has its own connection settings.
     /// The text of a JSON value and the result of a stored function also count as literals, with their own collations.
     Coercible(Option<Collator>),
+    /// A user variable. It counts as a column, but yields where MySQL reports a conflict.
+    UserVariable(Collator),
     /// A column.
     Implicit(Collator),
     /// Columns with conflicting collations. The value sorts by the first.
@@ -153,7 +155,7 @@ impl Derivation {
         match self {
             Ignorable => Collator::BINARY,
             Coercible(own) => own.unwrap_or(literals),
-            Implicit(collator) | Explicit(collator) | Mixed(collator, _) => collator,
+            UserVariable(collator) | Implicit(collator) | Explicit(collator) | Mixed(collator, _) => collator,
         }
     }
 
@@ -164,6 +166,13 @@ impl Derivation {
     pub fn and(self, other: Derivation) -> Result<Derivation, SqlError> {
         Ok(match (self, other) {
             (a, b) if a == b => a,
+            (UserVariable(a), UserVariable(b)) => UserVariable(Implicit(a).and(Implicit(b))?.collator(a)),
+            (UserVariable(own), column @ Implicit(_)) | (column @ Implicit(_), UserVariable(own)) => {
+                match Implicit(own).and(column)? {
+                    Mixed(..) => column,
+                    stronger => stronger,
+                }
+            }
             // The larger character set wins.
             (Explicit(a), Explicit(b)) | (Implicit(a), Implicit(b)) if a.repertoire() != b.repertoire() => {
                 if a.repertoire() < b.repertoire() {
@@ -180,7 +189,7 @@ impl Derivation {
             (Implicit(a), Implicit(b)) if a.is_binary() || b.is_binary() => Implicit(Collator::BINARY),
             (Implicit(a), Implicit(_)) | (Implicit(_), Implicit(a)) if a.is_by_code_point() => Implicit(a),
             (Implicit(a), Implicit(b)) => Mixed(a, b),
-            (one @ Implicit(_), _) | (_, one @ Implicit(_)) => one,
+            (one @ (Implicit(_) | UserVariable(_)), _) | (_, one @ (Implicit(_) | UserVariable(_))) => one,
             // The larger character set wins, and then a binary collation.
             // MySQL refuses other mixes, which earlier releases compare by the connection's collation.
             (Coercible(a), Coercible(b)) => Coercible(std::cmp::max_by_key(b, a, |own| {

@@ -3,7 +3,11 @@
 //! Each field, and then each assignment of SET, is converted to its column's type at once. Warnings and errors therefore come in
 //! MySQL's order, and an assignment reads the values that the row has so far.
 
-use twofold_proto::{collation::Collation, stored_program::TriggerEvent, value::Value};
+use twofold_proto::{
+    collation::{Collation, Collator},
+    stored_program::TriggerEvent,
+    value::Value,
+};
 
 use crate::{
     bind::{
@@ -17,7 +21,7 @@ use crate::{
         Context, datum_type,
         store::{implicit_value, stored_value},
         tree::Expr,
-        variable::check_size,
+        variable::{UserValue, check_size},
     },
     file_charset::{FileCharset, Flaw},
     rewrite::json_text,
@@ -51,6 +55,7 @@ pub(crate) struct Variable {
     /// In lower case, without `@`.
     pub name: String,
     pub usage: Usage,
+    pub collator: Collator,
 }
 
 /// How SET reads a variable.
@@ -235,7 +240,8 @@ impl<'l> Loading<'l> {
         let Some(mut assigned) = context.variables.map(|assigned| assigned.borrow_mut()) else { return };
         for (variable, value) in self.loader.variables.iter().zip(&slots[self.table().columns.len()..]) {
             let fits = check_size(&assigned, &variable.name, value).is_ok();
-            assigned.insert(variable.name.clone(), if fits { value.clone() } else { Datum::Null });
+            let value = if fits { value.clone() } else { Datum::Null };
+            assigned.insert(variable.name.clone(), UserValue { value, collator: variable.collator });
         }
     }
 

@@ -310,7 +310,7 @@ pub struct Session {
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
-    user_variables: BTreeMap<String, Datum>,
+    user_variables: BTreeMap<String, variable::UserValue>,
 }
 
 impl Session {
@@ -436,7 +436,7 @@ impl Session {
     }
 
     fn default_isolation(&self) -> Isolation {
-        match self.sql.profile {
+        match self.profile() {
             SqlProfile::Innodb => Isolation::RepeatableRead,
             _ => Isolation::ReadCommitted,
         }
@@ -686,14 +686,20 @@ impl Session {
 
     /// The value of a variable of the user; NULL if it was never set.
     pub fn user_variable(&self, name: &str) -> Datum {
-        self.user_variables.get(&name.to_lowercase()).cloned().unwrap_or(Datum::Null)
+        self.user_value(name).value
+    }
+
+    /// Like [`Session::user_variable`], with the collation.
+    pub(crate) fn user_value(&self, name: &str) -> variable::UserValue {
+        let unset = || variable::UserValue { value: Datum::Null, collator: self.collator() };
+        self.user_variables.get(&name.to_lowercase()).cloned().unwrap_or_else(unset)
     }
 
     /// Sets a variable of the user.
     ///
     /// # Errors
     /// 1038 if all together would take too much.
-    pub fn set_user(&mut self, name: &str, value: Datum) -> Result<(), SqlError> {
+    pub fn set_user(&mut self, name: &str, value: Datum, collator: Collator) -> Result<(), SqlError> {
         let name = name.to_lowercase();
         let value = match value {
             Datum::Null => {
@@ -704,7 +710,7 @@ impl Session {
             other => other,
         };
         variable::check_size(&self.user_variables, &name, &value)?;
-        self.user_variables.insert(name, value);
+        self.user_variables.insert(name, variable::UserValue { value, collator });
         Ok(())
     }
 
@@ -874,15 +880,15 @@ mod tests {
     fn variables_of_the_user_are_bounded() {
         let mut session = Session::new(7, Identity::root());
         assert_eq!(session.user_variable("a"), Datum::Null);
-        assert_eq!(session.set_user("A", Datum::Date(0)), Ok(()));
+        assert_eq!(session.set_user("A", Datum::Date(0), Collator::AI_CI), Ok(()));
         assert_eq!(session.user_variable("a"), "1970-01-01".into());
         let long = Datum::Text("x".repeat(variable::BYTES_MAX - 1000));
-        assert_eq!(session.set_user("long", long.clone()), Ok(()));
-        assert_eq!(session.set_user("long", long.clone()), Ok(()));
-        assert_eq!(session.set_user("a", long).unwrap_err().number(), 1038);
-        assert_eq!(session.set_user("long", Datum::Null), Ok(()));
+        assert_eq!(session.set_user("long", long.clone(), Collator::AI_CI), Ok(()));
+        assert_eq!(session.set_user("long", long.clone(), Collator::AI_CI), Ok(()));
+        assert_eq!(session.set_user("a", long, Collator::AI_CI).unwrap_err().number(), 1038);
+        assert_eq!(session.set_user("long", Datum::Null, Collator::AI_CI), Ok(()));
         let all = (0..=variable::VARIABLES_MAX)
-            .map(|number| session.set_user(&format!("v{number}"), Datum::Int(1)));
+            .map(|number| session.set_user(&format!("v{number}"), Datum::Int(1), Collator::AI_CI));
         assert_eq!(all.filter(Result::is_err).count(), 2);
     }
 }

@@ -125,7 +125,7 @@ impl Released for Coercibility {
                 Coercibility::Mixed(Collation::AiCi, *tag)
             }
             Derivation::Coercible(Some(own)) => Coercibility::Mixed(own.base(), own.base()),
-            Derivation::Implicit(own) => Coercibility::Implicit(own.base()),
+            Derivation::Implicit(own) | Derivation::UserVariable(own) => Coercibility::Implicit(own.base()),
             Derivation::Mixed(a, b) => Coercibility::Mixed(a.base(), b.base()),
             Derivation::Explicit(own) => Coercibility::Explicit(own.base()),
         }

@@ -6,7 +6,7 @@
 
 use twofold_proto::stored_program::ProgramKey;
 
-use super::{Context, Function, function::Call, tree::Expr};
+use super::{Context, Function, function::Call, tree::Expr, user_lock};
 use crate::{
     error::{SqlError, codes},
     program::call_codec,
@@ -98,6 +98,14 @@ impl Calls {
         self.results.truncate(self.used);
         self.results.push((callee, value));
         self.used = 0;
+    }
+}
+
+impl Context<'_> {
+    /// Whether evaluation may be passing again through what preceded a call that it had to wait for.
+    pub(super) fn is_repeating(&self) -> bool {
+        self.user_locks.is_some_and(user_lock::Calls::has_answers)
+            || self.stored_calls.borrow().as_ref().is_some_and(|calls| calls.used < calls.results.len())
     }
 }
 

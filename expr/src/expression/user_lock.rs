@@ -57,6 +57,10 @@ impl Calls {
         self.pending.borrow().as_ref().map(|(_, request)| request.clone())
     }
 
+    pub(super) fn has_answers(&self) -> bool {
+        !self.answers.borrow().is_empty()
+    }
+
     /// Stores the result of the pending request.
     pub fn answer(&self, value: Datum) {
         if let Some((position, _)) = self.pending.take() {

@@ -2,6 +2,8 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
+use twofold_proto::collation::Collator;
+
 use super::{Function, function::Call, tree::Expr};
 use crate::{
     error::{SqlError, codes},
@@ -13,17 +15,30 @@ pub const VARIABLES_MAX: usize = 1024;
 /// The most bytes of their names and values.
 pub const BYTES_MAX: usize = 2 << 20;
 
+/// The content of a user variable.
+#[derive(Clone, PartialEq, Debug)]
+pub struct UserValue {
+    /// Its value.
+    pub value: Datum,
+    /// The collation that the value had when it was assigned. Only text uses it.
+    pub collator: Collator,
+}
+
 /// The values that a running statement has assigned, by name in lower case.
-pub type Assigned = RefCell<BTreeMap<String, Datum>>;
+pub type Assigned = RefCell<BTreeMap<String, UserValue>>;
 
 /// Checks that a variable fits beside the others.
 ///
 /// # Errors
 /// 1038 if all together would be too many or too large.
-pub fn check_size(variables: &BTreeMap<String, Datum>, name: &str, value: &Datum) -> Result<(), SqlError> {
+pub fn check_size(
+    variables: &BTreeMap<String, UserValue>,
+    name: &str,
+    value: &Datum,
+) -> Result<(), SqlError> {
     let others = variables.iter().filter(|(other, _)| *other != name);
-    let (count, bytes) = others.fold((1, name.len() + value.bytes()), |(count, bytes), (name, value)| {
-        (count + 1, bytes + name.len() + value.bytes())
+    let (count, bytes) = others.fold((1, name.len() + value.bytes()), |(count, bytes), (name, other)| {
+        (count + 1, bytes + name.len() + other.value.bytes())
     });
     if count > VARIABLES_MAX || bytes > BYTES_MAX {
         let text = format!(
@@ -45,14 +60,15 @@ impl Expr {
 
 /// The arguments are the variable's name and its value before the statement.
 pub(super) fn read(call: &Call<'_>) -> Result<Datum, SqlError> {
-    Ok(assigned(call)?.borrow().get(&*call.text(0)).unwrap_or(&call.values[1]).clone())
+    Ok(assigned(call)?.borrow().get(&*call.text(0)).map_or(&call.values[1], |own| &own.value).clone())
 }
 
-/// The arguments are the variable's name and its new value.
+/// The arguments are the variable's name, its new value, and the position of its collation in [`Collator::ALL`].
 pub(super) fn assign(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (mut variables, name, value) = (assigned(call)?.borrow_mut(), call.text(0), &call.values[1]);
     check_size(&variables, &name, value)?;
-    variables.insert(name.into_owned(), value.clone());
+    let collator = Collator::ALL.get(call.bits(2)? as usize).copied().unwrap_or(Collator::BINARY);
+    variables.insert(name.into_owned(), UserValue { value: value.clone(), collator });
     Ok(value.clone())
 }
 

@@ -24,7 +24,7 @@ use std::{
 
 use sqlparser::ast;
 pub use twofold_expr::aggregate::AggregateKind;
-use twofold_proto::schema::Schema;
+use twofold_proto::{collation::Collator, schema::Schema};
 
 #[doc(hidden)]
 pub use self::commands::implicit_commit::ImplicitCommit;
@@ -124,7 +124,7 @@ pub struct Binder<'a> {
     /// The number of calls of RAND and other volatile functions so far.
     volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
-    variable_types: RefCell<BTreeMap<String, SqlType>>,
+    variable_types: RefCell<BTreeMap<String, (SqlType, Collator)>>,
     variable_copies: expressions::variable_copies::Counter,
     expansion: queries::expansion::Expansion,
     views: Option<&'a Views<'a>>,

@@ -141,9 +141,6 @@ pub trait Scheduler {
     /// The time of a monotonic clock that all threads share.
     fn now(&self) -> Time;
 
-    /// Microseconds since 1970, by the machine's clock.
-    fn wall_clock(&self) -> i64;
-
     /// A timer that starts with this call.
     fn sleep(&self, duration: Duration) -> Pending<'static, ()>;
 

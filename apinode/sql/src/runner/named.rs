@@ -89,8 +89,9 @@ impl Runner {
                 };
                 let values: Vec<Datum> = variables.iter().map(read).collect::<Result<_, _>>()?;
                 let executed = Box::pin(self.statement(Source::Prepared(prepared), &values, output)).await;
-                for (position, _, value) in std::mem::take(&mut self.programs.outputs) {
-                    self.set_user(&variables[position], value)?;
+                for (position, column, value) in std::mem::take(&mut self.programs.outputs) {
+                    let collator = column.details.collation.unwrap_or(self.session.collator());
+                    self.set_user(&variables[position], value, collator)?;
                 }
                 return Ok(Some(executed));
             }

@@ -8,6 +8,7 @@ use std::{
 
 use twofold_cluster_client::request::{CatalogVersion, Durability, Options};
 use twofold_proto::{
+    collation::Collator,
     error::{Error, ErrorCode},
     time::Time,
 };
@@ -179,9 +180,9 @@ impl Runner {
         Ok(self.transaction.stay(&self.handle).await?)
     }
 
-    pub(super) fn set_user(&mut self, name: &str, value: Datum) -> Result<(), SqlError> {
+    pub(super) fn set_user(&mut self, name: &str, value: Datum, collator: Collator) -> Result<(), SqlError> {
         self.programs.side_effects += 1;
-        self.session.set_user(name, value)
+        self.session.set_user(name, value, collator)
     }
 
     /// Counts one event of this session.
@@ -303,8 +304,9 @@ impl Runner {
         if lock_calls.pending().is_some() {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
         }
-        while let Some((name, value)) = variables.borrow_mut().pop_first() {
-            result = result.and_then(|outcome| Ok(self.set_user(&name, value).map(|()| outcome)?));
+        while let Some((name, variable::UserValue { value, collator })) = variables.borrow_mut().pop_first() {
+            result =
+                result.and_then(|outcome| Ok(self.set_user(&name, value, collator).map(|()| outcome)?));
         }
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
@@ -526,10 +528,10 @@ impl Runner {
                 let value = value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
                 self.session.set(name, value.as_ref(), context)
             }
-            Setting::User(name, value) => {
+            Setting::User(name, value, collator) => {
                 let value = value.evaluate(row, context)?;
                 context.variables.map(|assigned| assigned.borrow_mut().remove(&name.to_lowercase()));
-                self.set_user(name, value)
+                self.set_user(name, value, *collator)
             }
             Setting::Local(slot, value) => {
                 self.programs.assigned.push((*slot, value.evaluate(row, context)?));

@@ -22,6 +22,8 @@ const MODULUS: u64 = 0x3fff_ffff;
 pub trait Host: fmt::Debug {
     /// Random bits that are fit for cryptography.
     fn entropy(&self) -> u64;
+    /// Microseconds since 1970, by the machine's clock.
+    fn wall_clock(&self) -> i64;
     /// The time for a UUID, in units of 100 ns since 1970. It increases with each call.
     fn uuid_time(&self) -> u64;
     /// Random bits that are constant for the process, and distinguish its UUIDs from those of others.
@@ -38,12 +40,19 @@ pub struct Generators<'h> {
     unseeded: RefCell<Option<Random>>,
     /// The state of each call of RAND with a constant seed, by its position.
     seeded: RefCell<BTreeMap<u64, Sequence>>,
+    /// The last result of each call of SYSDATE, by its position.
+    times: RefCell<BTreeMap<u64, i64>>,
 }
 
 impl<'h> Generators<'h> {
     /// The generators for a new statement.
     pub fn new(host: &'h dyn Host) -> Generators<'h> {
-        Generators { host, unseeded: RefCell::default(), seeded: RefCell::default() }
+        Generators {
+            host,
+            unseeded: RefCell::default(),
+            seeded: RefCell::default(),
+            times: RefCell::default(),
+        }
     }
 
     /// Starts the sequences of `RAND(seed)` again, for another attempt at the statement.
@@ -108,6 +117,17 @@ pub(super) fn random_bytes(call: &Call<'_>) -> Result<Datum, SqlError> {
     }
     let bytes = std::iter::repeat_with(|| host.entropy().to_le_bytes()).flatten();
     Ok(Datum::Binary(bytes.take(count as usize).collect()))
+}
+
+/// SYSDATE in UTC. The second argument is the resolution in microseconds.
+pub(super) fn system_time(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let (generators, position, unit) = (generators(call)?, call.bits(0)?, call.count(1)?.max(1));
+    let mut times = generators.times.borrow_mut();
+    // An expression is evaluated again after SLEEP or a stored function, but this call came before them.
+    let earlier = times.get(&position).copied().filter(|_| call.context.is_repeating());
+    let time = earlier.unwrap_or_else(|| generators.host.wall_clock().div_euclid(unit) * unit);
+    times.insert(position, time);
+    Ok(Datum::DateTime(time))
 }
 
 /// The low byte of the API node's ID, followed by the time of a UUID, which fits the other 56 bits until the year 2198.

@@ -190,7 +190,7 @@ functions! {
     /// A user variable that the statement also assigns.
     Variable = "+ variable" => define(variable::read, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// `@name := value`.
-    Assign = "+ assign" => define(variable::assign, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
+    Assign = "+ assign" => define(variable::assign, &[Any, Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// A stored function, in encoded expressions. Its arguments follow a NULL of its result type, its database and its name.
     Stored = "+ stored" => define(stored_call::call, &[Any, Any, Any, Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
     /// The bytes of a text in latin1.
@@ -483,6 +483,8 @@ functions! {
     RandOf = "+ rand of" => define(random::rand_of, &[Count], DOUBLE).nulls(Nulls::Handled).pushed(V7, Scalar);
     /// `RANDOM_BYTES`.
     RandomBytes = "+ random_bytes" => define(random::random_bytes, &[Any, Count], Type(SqlType::Varbinary(1024))).volatile();
+    /// `SYSDATE`, in UTC. Its last argument is a NULL of its type.
+    SystemTime = "+ sysdate" => define(random::system_time, &[Any, Any, Any], By(|call| call.types[2])).nulls(Nulls::Handled).volatile();
     /// `UUID`.
     Uuid = "+ uuid" => define(random::uuid, &[Any], varchar(36)).volatile();
     /// `UUID_SHORT`.

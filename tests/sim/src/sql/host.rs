@@ -427,10 +427,6 @@ impl Scheduler for Port {
         self.now.get()
     }
 
-    fn wall_clock(&self) -> i64 {
-        self.wall_clock.get()
-    }
-
     /// Takes at least a microsecond, so that no loop of pauses can stop the simulated time.
     fn sleep(&self, duration: Duration) -> Pending<'static, ()> {
         let end = self.now() + duration.max(Duration::from_micros(1));
@@ -560,6 +556,10 @@ impl Accounts for Port {
 impl function::Host for Port {
     fn entropy(&self) -> u64 {
         self.random.borrow_mut().next_u64()
+    }
+
+    fn wall_clock(&self) -> i64 {
+        self.wall_clock.get()
     }
 
     fn uuid_time(&self) -> u64 {

@@ -66,6 +66,10 @@ impl function::Host for ThreadHost {
         Process.entropy()
     }
 
+    fn wall_clock(&self) -> i64 {
+        now()
+    }
+
     fn uuid_time(&self) -> u64 {
         Process.uuid_time()
     }
@@ -82,10 +86,6 @@ impl function::Host for ThreadHost {
 impl Scheduler for ThreadHost {
     fn now(&self) -> Time {
         Clock.now()
-    }
-
-    fn wall_clock(&self) -> i64 {
-        now()
     }
 
     fn sleep(&self, duration: Duration) -> Pending<'static, ()> {

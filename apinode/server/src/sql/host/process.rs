@@ -41,6 +41,10 @@ impl Host for Process {
         random_seed()
     }
 
+    fn wall_clock(&self) -> i64 {
+        now()
+    }
+
     fn uuid_time(&self) -> u64 {
         NEXT_TIME.fetch_max(Handle::now().0.saturating_mul(TICKS_PER_MS), Ordering::Relaxed);
         NEXT_TIME.fetch_add(1, Ordering::Relaxed)

@@ -1,6 +1,7 @@
 //! Transactions, variables, and what is told about the server.
 
 use sqlparser::ast;
+use twofold_proto::collation::Collator;
 
 use crate::{
     bind::{
@@ -58,8 +59,8 @@ pub enum Transaction {
 pub enum Setting {
     /// A variable of the session; `None`: its default.
     Variable(String, Option<Expr>),
-    /// A variable of the user, `@a`.
-    User(String, Expr),
+    /// A variable of the user, `@a`, and the collation of its value.
+    User(String, Expr, Collator),
     /// SET NAMES.
     Names(String, Option<String>),
     /// SET TRANSACTION.
@@ -199,7 +200,9 @@ impl Binder<'_> {
             ["@@persist_only", _] => return Err(SqlError::not_supported("SET PERSIST_ONLY")),
             [name] if name.starts_with("@@") => &name[2..],
             [name] if name.starts_with('@') => {
-                return Ok(Setting::User(name[1..].to_owned(), variable_value(self.expr(value, names)?)));
+                let value = variable_value(self.expr(value, names)?);
+                let collator = self.collation(names.derivation(&value)?);
+                return Ok(Setting::User(name[1..].to_owned(), value, collator));
             }
             [name] if scope == Some(&ast::ContextModifier::Global) => &format!("global.{name}"),
             [name] => name,

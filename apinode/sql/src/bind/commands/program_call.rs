@@ -3,7 +3,10 @@
 use std::{rc::Rc, sync::Arc};
 
 use sqlparser::ast;
-use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent};
+use twofold_proto::{
+    collation::Collation,
+    stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
+};
 
 use crate::{
     bind::{
@@ -196,6 +199,7 @@ impl<'a> Binder<'a> {
                     self.assign_to(
                         target,
                         Expr::Column(at, if is_number { SqlType::BIGINT } else { SqlType::Varchar(512) }),
+                        Derivation::Implicit(Collation::Mb3GeneralCi.into()),
                     )
                 };
                 Ok(Statement::Diagnostics(Box::new(Diagnostics {

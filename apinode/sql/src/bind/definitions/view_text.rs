@@ -294,8 +294,9 @@ impl<'a> Printer<'a> {
         let Some(index) = position(key) else { return self.item(key) };
         let (expr, _) = item_parts(select.projection.get(index).ok_or_else(unprintable)?)?;
         let text = self.item(expr)?;
-        let may_vary =
-            ["rand(", "random_bytes(", "uuid(", "uuid_short(", "`("].iter().any(|call| text.contains(call));
+        let may_vary = ["rand(", "random_bytes(", "sysdate(", "uuid(", "uuid_short(", "`("]
+            .iter()
+            .any(|call| text.contains(call));
         Ok(if may_vary || matches!(unwrapped(expr), Ast::Value(_)) { (index + 1).to_string() } else { text })
     }
 

@@ -129,6 +129,13 @@ impl Binder<'_> {
             }
             ("json_unquote", [value]) => self.unquoted(bind(value)?, names),
             ("json_value", arguments) => self.json_value(arguments, names),
+            ("sysdate", digits) => {
+                let digits = precision(&name, digits)?;
+                let unit = constant(&Datum::Int(10i64.pow(6 - u32::from(digits))));
+                let arguments =
+                    vec![position(function), unit, Expr::Constant(Datum::Null, SqlType::DateTime(digits))];
+                Ok(self.call(Function::SystemTime, arguments, names)?.from_utc(self.session.time_zone()))
+            }
             ("uuid", []) => self.call(Function::Uuid, vec![position(function)], names),
             ("uuid_short", []) => self.call(Function::UuidShort, vec![position(function)], names),
             ("random_bytes", [count]) => {
@@ -363,7 +370,7 @@ impl Binder<'_> {
             ("coercibility", Derivation::Mixed(..)) => Datum::Int(1),
             ("coercibility", _) if of == SqlType::Null => Datum::Int(6),
             ("coercibility", _) if !of.is_string() => Datum::Int(5),
-            ("coercibility", Derivation::Implicit(_)) => Datum::Int(2),
+            ("coercibility", Derivation::Implicit(_) | Derivation::UserVariable(_)) => Datum::Int(2),
             ("coercibility", _) => Datum::Int(
                 if of.is_binary() && (!operand.is_constant() || crate::bind::variable_slot(operand).is_some())
                 {
@@ -429,21 +436,7 @@ impl Binder<'_> {
     /// What the session or the moment says.
     fn of_session(&self, name: &str, arguments: &[&Ast]) -> Result<Option<Expr>, SqlError> {
         let session = self.session;
-        let digits = || -> Result<u8, SqlError> {
-            match arguments {
-                [] => Ok(0),
-                [Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. })] => {
-                    let wrong = || {
-                        SqlError::new(
-                            codes::TOO_BIG_PRECISION,
-                            format!("Too-big precision {digits} specified for '{name}'. Maximum is 6."),
-                        )
-                    };
-                    digits.parse().ok().filter(|digits| *digits <= 6).ok_or_else(wrong)
-                }
-                _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
-            }
-        };
+        let digits = || precision(name, arguments);
         let now = || if name.starts_with("utc_") { self.now } else { self.local_now() };
         let value = match name {
             "now" | "current_timestamp" | "localtime" | "localtimestamp"
@@ -451,12 +444,8 @@ impl Binder<'_> {
             {
                 return Ok(self.program_clock());
             }
-            "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "sysdate"
-            | "curtime" | "current_time" | "utc_time" => {
-                crate::bind::refuse([(
-                    name == "sysdate" && session.fixed_time().is_some(),
-                    "SYSDATE() after SET timestamp",
-                )])?;
+            "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "curtime"
+            | "current_time" | "utc_time" => {
                 let unit = 10i64.pow(6 - u32::from(digits()?));
                 self.volatile.set(true);
                 let at = now().div_euclid(unit) * unit;
@@ -525,6 +514,20 @@ impl Binder<'_> {
             values.push(constant(&collation.is_none_or(|collation| collation.is_case_sensitive()).into()));
         }
         super::search::specialized(function, values)
+    }
+}
+
+/// The fractional digits that the arguments of NOW or a similar function ask for.
+fn precision(name: &str, arguments: &[&Ast]) -> Result<u8, SqlError> {
+    match arguments {
+        [] => Ok(0),
+        [Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. })] => {
+            digits.parse().ok().filter(|digits| *digits <= 6).ok_or_else(|| {
+                let text = format!("Too-big precision {digits} specified for '{name}'. Maximum is 6.");
+                SqlError::new(codes::TOO_BIG_PRECISION, text)
+            })
+        }
+        _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
     }
 }
 

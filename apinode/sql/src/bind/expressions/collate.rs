@@ -6,6 +6,7 @@ use super::{
     local::result_collator,
     names::{AGGREGATES, Names},
     subquery::Given,
+    variable::variable_collator,
 };
 use crate::{
     bind::{
@@ -63,6 +64,8 @@ impl Names<'_> {
             Expr::Case(_, cases, otherwise) => {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
+            _ if let Some(own) = variable_collator(expr) => UserVariable(own),
+            Expr::Call(Function::Assign, arguments) => self.of_all(arguments.get(1))?,
             _ if let Some(own) = result_collator(expr) => Coercible(Some(own)),
             // A variable of a stored program.
             Expr::Convert(inner, Conversion::Declare(_)) if matches!(**inner, Expr::Collated(..)) => {

@@ -32,9 +32,11 @@ impl Binder<'_> {
     /// Like [`Binder::client_bytes`], and also converts the text of a latin1 column, which is stored in UTF-8.
     pub(super) fn own_bytes(&self, expr: Expr, names: &Names<'_>) -> Expr {
         match names.derivation(&expr) {
-            Ok(Derivation::Implicit(collation) | Derivation::Coercible(Some(collation)))
-                if collation.repertoire() == Repertoire::Latin1 =>
-            {
+            Ok(
+                Derivation::Implicit(collation)
+                | Derivation::UserVariable(collation)
+                | Derivation::Coercible(Some(collation)),
+            ) if collation.repertoire() == Repertoire::Latin1 => {
                 Expr::Call(Function::Latin1Bytes, vec![expr])
             }
             _ => self.client_bytes(expr),

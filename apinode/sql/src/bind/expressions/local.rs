@@ -3,9 +3,10 @@
 use sqlparser::ast;
 use twofold_proto::{catalog::ColumnDef, collation::Collator};
 
-use super::names::Names;
+use super::{names::Names, variable::variable_collator};
 use crate::{
     bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
+    collator::Derivation,
     error::SqlError,
     expression::{Conversion, tree::Expr},
     parse::{Syntax, VariableName, parse_in, text},
@@ -69,7 +70,10 @@ pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
 /// The collation of an expression that is the result of a stored function.
 pub(super) fn result_collator(expr: &Expr) -> Option<Collator> {
     let Expr::Convert(collated, Conversion::Declare(of)) = expr else { return None };
-    let is_result = of.is_text() && matches!(**collated, Expr::Collated(..)) && variable_slot(expr).is_none();
+    let is_result = of.is_text()
+        && matches!(**collated, Expr::Collated(..))
+        && variable_slot(expr).is_none()
+        && variable_collator(expr).is_none();
     is_result.then(|| collated.split_collated().1)
 }
 
@@ -128,11 +132,18 @@ impl Binder<'_> {
     }
 
     /// The setting that assigns to a variable of INTO or GET DIAGNOSTICS.
-    pub(in crate::bind) fn assign_to(&self, target: &VariableName, value: Expr) -> Result<Setting, SqlError> {
+    pub(in crate::bind) fn assign_to(
+        &self,
+        target: &VariableName,
+        value: Expr,
+        derivation: Derivation,
+    ) -> Result<Setting, SqlError> {
         match target {
-            VariableName::User(name) => {
-                Ok(Setting::User(name.clone(), crate::bind::queries::delivery::variable_value(value)))
-            }
+            VariableName::User(name) => Ok(Setting::User(
+                name.clone(),
+                crate::bind::queries::delivery::variable_value(value),
+                self.collation(derivation),
+            )),
             VariableName::Local(name) => {
                 let none = Locals::default();
                 let variable = self.locals.unwrap_or(&none).declared(name)?;

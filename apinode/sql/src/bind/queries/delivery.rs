@@ -60,6 +60,7 @@ impl Binder<'_> {
                 }
             }
         }
+        let derivations: Vec<Derivation> = select.output.iter().map(|item| item.derivation).collect();
         let is_local = |target| matches!(target, &VariableName::Local(_));
         let values = match self.parsed.into.iter().all(is_local) && select.distinct.is_none() {
             true => lifted(select),
@@ -70,7 +71,13 @@ impl Binder<'_> {
                 .map(|(index, item)| Expr::Column(index, item.expr.bound_type()))
                 .collect(),
         };
-        self.parsed.into.iter().zip(values).map(|(target, value)| self.assign_to(target, value)).collect()
+        self.parsed
+            .into
+            .iter()
+            .zip(values)
+            .zip(derivations)
+            .map(|((target, value), derivation)| self.assign_to(target, value, derivation))
+            .collect()
     }
 
     /// Refuses SQL_CALC_FOUND_ROWS anywhere but in the first SELECT of a statement that returns rows.
@@ -106,7 +113,7 @@ impl Binder<'_> {
         self.extras.borrow_mut().is_evaluation = true;
         let mut output = Vec::new();
         for setting in &mut settings {
-            if let Setting::User(_, value)
+            if let Setting::User(_, value, _)
             | Setting::Variable(_, Some(value))
             | Setting::Local(_, value)
             | Setting::Discard(value) = setting

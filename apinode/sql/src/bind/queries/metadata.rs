@@ -31,6 +31,7 @@ impl Select {
             None => self.is_nullable(&output.expr, true),
         };
         if let Derivation::Implicit(collation)
+        | Derivation::UserVariable(collation)
         | Derivation::Coercible(Some(collation))
         | Derivation::Explicit(collation) = output.derivation
         {

@@ -66,7 +66,7 @@ impl Select {
         let output = &mut self.output[index];
         let source = output.column.and_then(|column| self.from.source_of(column));
         let origin = source.and_then(|(source, column)| source.origin(column));
-        let is_latin1 = matches!(output.derivation, Derivation::Implicit(of) | Derivation::Coercible(Some(of)) if of.repertoire() == Repertoire::Latin1);
+        let is_latin1 = matches!(output.derivation, Derivation::Implicit(of) | Derivation::UserVariable(of) | Derivation::Coercible(Some(of)) if of.repertoire() == Repertoire::Latin1);
         convert(&mut output.expr, |expr| match is_latin1 && takes_bytes(expr.bound_type(), to) {
             true => Expr::Call(Function::Latin1Bytes, vec![expr]),
             false => copied_column(origin, expr, to),

@@ -174,8 +174,8 @@ impl Binder<'_> {
             loader.fields.push(width + known.unwrap_or(loader.variables.len()));
             if known.is_none() {
                 let usage = if self.parsed.assigned.contains(&name) { Usage::Text } else { Usage::None };
-                self.variable_types.borrow_mut().insert(name.clone(), TEXT);
-                loader.variables.push(Variable { name, usage });
+                self.variable_types.borrow_mut().insert(name.clone(), (TEXT, self.session.collator()));
+                loader.variables.push(Variable { name, usage, collator: self.session.collator() });
             }
         }
 

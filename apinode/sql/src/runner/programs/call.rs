@@ -116,17 +116,17 @@ impl Runner {
             let parameter = &loaded.program.parameters[*position].1;
             let value = machine.take(parameter.slot);
             match receiver {
-                Receiver::User(name) => self.set_user(name, parameter.for_user_variable(value))?,
+                Receiver::User(name) => {
+                    self.set_user(name, parameter.for_user_variable(value), parameter.def.collator)?
+                }
                 Receiver::Local(slot) => {
                     assigned.push((*slot, value));
                     sources.push(parameter.clone());
                 }
                 Receiver::Placeholder(index) => {
-                    outputs.push((
-                        *index,
-                        ResultColumn::computed(&parameter.column.name, parameter.value_type()),
-                        value,
-                    ));
+                    let mut column = ResultColumn::computed(&parameter.column.name, parameter.value_type());
+                    column.details.collation = parameter.sql_type.is_text().then_some(parameter.def.collator);
+                    outputs.push((*index, column, value));
                 }
             }
         }
@@ -152,8 +152,8 @@ impl Runner {
     /// Lets a function or trigger see the user variables that its statement has assigned so far, and notes whether it has a transaction.
     fn begin_substatement(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
         self.programs.needs_transaction = Backend::transaction(self).is_some();
-        for (name, value) in context.variables.iter().flat_map(|assigned| assigned.borrow().clone()) {
-            self.set_user(&name, value)?;
+        for (name, assigned) in context.variables.iter().flat_map(|assigned| assigned.borrow().clone()) {
+            self.set_user(&name, assigned.value, assigned.collator)?;
         }
         Ok(())
     }
@@ -161,10 +161,7 @@ impl Runner {
     /// Takes over the program's changes to those variables, and fails if it has lost the statement's transaction.
     fn end_substatement(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
         if let Some(assigned) = context.variables {
-            assigned
-                .borrow_mut()
-                .iter_mut()
-                .for_each(|(name, value)| *value = self.session.user_variable(name));
+            assigned.borrow_mut().iter_mut().for_each(|(name, value)| *value = self.session.user_value(name));
         }
         if self.programs.needs_transaction && Backend::transaction(self).is_none() {
             return Err(Error::new(
