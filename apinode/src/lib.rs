@@ -1,6 +1,5 @@
 //! The parts of an API node that perform no I/O: the memcached and Redis protocols, and re-exports of the cluster client and SQL.
 
-mod compat;
 pub mod memcached;
 pub mod redis;
 
@@ -12,7 +11,4 @@ pub use twofold_cluster_client::{client, query, request};
 /// from release 0.1.0. New code should use [`exec`](sql::exec).
 pub mod sql {
     pub use twofold_sql::*;
-
-    #[expect(deprecated, reason = "released paths")]
-    pub use crate::compat::{gather, join, plan};
 }

@@ -1,8 +1,5 @@
 //! Aggregates.
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::group::{Aggregate, Concat};
-
 /// The length of the longest binary string that MySQL accepts in BIT_AND, BIT_OR and BIT_XOR.
 pub const BIT_AGGREGATE_BYTES_MAX: u32 = 511;
 

@@ -6,12 +6,6 @@ use twofold_proto::{
 };
 
 use super::error::{SqlError, codes};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::collation::{
-    ALL, Coercibility, DEFAULT, binary_of, by_id, by_name, charset, illegal, name,
-};
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::columns::check_repertoire;
 
 /// A collation that there is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,8 +7,6 @@ use twofold_proto::{
     search::vector::COMPONENT_BYTES,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::columns::{HIDDEN, declared_type, enum_of, is_set, list_of, members};
 use crate::{
     types::{SqlType, SqlType::*},
     value::Datum,

@@ -17,8 +17,6 @@ use std::{
 #[doc(hidden)]
 pub use self::accumulator::RunningAggregate;
 use self::state::States;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::group::{Accumulator, Grouping, Groups};
 use crate::{
     batch::Batch,
     budget::STATEMENT_MAX,

@@ -8,10 +8,6 @@
 use hashbrown::{HashTable, hash_table::Entry};
 use twofold_proto::collation::Collator;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::collation::Folding;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::expression::rounded;
 use crate::{
     batch::Batch,
     expression::{Conversion, json, tree::Expr},

@@ -10,8 +10,6 @@ pub mod codec;
 pub mod collation;
 #[doc(hidden)]
 pub mod collator;
-#[doc(hidden)]
-pub mod compat;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;

@@ -5,11 +5,6 @@ use std::fmt;
 use twofold_proto::{limits::ROW_BYTES_MAX, schema::ColumnType};
 
 use super::{decimal, kind::Kind, wide};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{
-    columns::{declared_type, enum_of, list_of, members},
-    types::COLUMN_DIGITS_MAX,
-};
 #[doc(hidden)]
 pub use crate::declared::type_text;
 pub use crate::declared::{Computed, Declared, NumberFormat};

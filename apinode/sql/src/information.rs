@@ -11,8 +11,6 @@ pub mod programs;
 pub mod sizes;
 pub mod views;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::table_column_rows;
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use twofold_proto::{

@@ -8,7 +8,6 @@
 pub mod account;
 pub mod auto_increment;
 pub mod bind;
-mod compat;
 mod counter;
 pub mod delimited;
 #[cfg(test)]

@@ -29,8 +29,6 @@ use super::{
     time_zone::TimeZone,
     value::Datum,
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::session::{PlanScope, Scope};
 use twofold_cluster_client::request::Durability;
 use twofold_proto::mysql_replication::BinaryLog;
 

@@ -7,8 +7,6 @@ pub mod lock_waits;
 #[doc(hidden)]
 pub mod table;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::check_fit;
 pub(crate) use fit::check_room;
 
 use std::{

@@ -9,10 +9,6 @@ use super::{
     Binary, Context, Function, GivenValue, Unary, arithmetic, cast::cast, common_type, compare::compare,
     predicate::truth, time, tree::Expr,
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::collation::like;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::expression::compares_as_numbers;
 use crate::{error::SqlError, key::Fold, types::SqlType, value::Datum};
 
 /// A string up to this length does not count toward the statement's memory while it waits for a column or a constant.

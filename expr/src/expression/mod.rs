@@ -49,8 +49,6 @@ pub use function::Function;
 use pattern::Pattern;
 pub use set::Set;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::expression::{Expr, Quantified};
 use twofold_proto::collation::{Collation, Collator};
 pub use typing::{common_type, datum_type};
 

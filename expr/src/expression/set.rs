@@ -5,8 +5,6 @@ use std::cmp::Ordering;
 use twofold_proto::collation::Collator;
 
 use super::{Binary, Context, evaluate::binary, tree::Quantified};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::expression::decides;
 use crate::{
     budget::Kept,
     error::{SqlError, codes},

@@ -13,8 +13,6 @@ use super::{
     Context, Level,
     convert::{escaped, hex_number, read_date, read_span, to_year},
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::columns::{missing_value, store};
 use crate::{
     charset::Charset,
     error::{Code, SqlError, codes},

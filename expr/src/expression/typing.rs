@@ -5,8 +5,6 @@ use super::{
     convert::{read_date, read_span},
     tree::Expr,
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::expression::{merged_type, written_second_digits, written_time_digits};
 use crate::{
     decimal::{self, SCALE_MAX},
     types::SqlType,

@@ -39,8 +39,6 @@ pub use self::{
     row_check::RowCheck,
     run::{Limits, NoPartners, POSITION_BYTES_MAX, Partners, Pushed, Runner},
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::program::{Inner, Join, KeyFilter, Output, Program, is_pushable, is_pushable_at};
 
 /// Bytes of an encoded program.
 pub const PROGRAM_BYTES_MAX: usize = 1 << 20;

@@ -1,7 +1,5 @@
 //! A program that is ready to run on the rows of a table.
 
-use std::any::Any;
-
 use twofold_proto::{
     ids::TableId,
     row::Accessor,
@@ -51,8 +49,6 @@ pub struct Prepared {
     pub(super) width: usize,
     /// The length of the longest string for which the cost of a row stays within [`COST_MAX`].
     pub(super) string_max: usize,
-    /// The released view of `program`, if it was compiled from one.
-    pub(crate) released: Option<Box<dyn Any + Send + Sync>>,
 }
 
 /// The columns that some expressions are the first to read, and their cost.
@@ -129,18 +125,7 @@ impl Prepared {
         let width = joins.iter().map(|join| join.columns.end).fold(program.columns.len(), usize::max);
         let string_max =
             (COST_MAX - costs.total.fixed).checked_div(costs.total.per_byte).unwrap_or(COST_MAX) as usize;
-        Ok(Prepared {
-            program,
-            filter,
-            key_filters,
-            joins,
-            output,
-            tie_loads,
-            probe,
-            width,
-            string_max,
-            released: None,
-        })
+        Ok(Prepared { program, filter, key_filters, joins, output, tie_loads, probe, width, string_max })
     }
 
     /// The program.

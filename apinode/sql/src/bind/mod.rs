@@ -36,10 +36,7 @@ pub use self::definitions::{
 pub(crate) use self::definitions::{
     charset::inherit_collator,
     column_def::check_values,
-    describe::{
-        FULLY_REPLICATED, default_collation_name, described_columns, escaped_expression, search_kind,
-        shown_comment, table_collator,
-    },
+    describe::{default_collation_name, described_columns, escaped_expression, search_kind, shown_comment},
 };
 pub use self::definitions::{constraint, index};
 #[doc(hidden)]
@@ -85,20 +82,6 @@ use super::{
     system::table::SystemTable,
     types::SqlType,
     value::Datum,
-};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::bind::{
-    Aggregate, Apply, BoundTable, Call, ColumnSource, Conflict, Conversion, Delete, Delivery, Diagnostics,
-    FrameBound, From, Given, Group, Insert, Item, Load, Made, Modify, NewRows, Order, Output, Part,
-    Quantified, Recursive, Rows, Select, Setting, Show, Signal, Source, Statement, Subquery, Target, Update,
-    What, Window, WindowFrame, WindowFunction,
-};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::definitions::{
-    Method, added_indexes, auto_increment_column, check_members, declared_key, describe,
-    enforces_key_prefixes, index_rank, inherit_collation, is_keyless, key_expression, listed_expression,
-    settle_default_collation, show_create, show_create_with_constraints, show_create_with_counter,
-    shown_columns, shown_indexes, table_collation, table_collation_name, table_comment,
 };
 pub use crate::{
     name::{NAME_MAX, TableName},

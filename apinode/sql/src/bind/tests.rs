@@ -1,4 +1,4 @@
-#![expect(deprecated, reason = "the released functions are tested together with their successors")]
+use twofold_proto::catalog::TableDef;
 
 use super::{tree::Statement, *};
 use crate::{
@@ -41,10 +41,16 @@ fn texts() -> Arc<Schema> {
     )
 }
 
+pub(crate) fn show_create(name: &str, table: &twofold_proto::schema::Table) -> String {
+    create_statement(name, &TableDef::from_stored(table), None, &Default::default())
+}
+
 fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
-    let Define::CreateTable { mut table, .. } = *define else { panic!("{text}") };
-    settle_default_collation(&mut table, crate::collation::DEFAULT);
+    let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
+    let mut table = TableDef::from_stored(&table);
+    settle_default(&mut table, crate::collator::DEFAULT);
+    let mut table = table.to_stored();
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
     Arc::new(Schema::new(twofold_proto::schema::Table { id, ..table }).unwrap())
@@ -243,7 +249,8 @@ fn unique_keys_are_shown() {
     let shown = show_create("q", &unique());
     let keys = "  UNIQUE KEY `a` (`a`),\n  UNIQUE KEY `bc` (`b`,`c`),\n  KEY `k` (`b`)\n";
     assert!(shown.contains(keys), "{shown}");
-    let keys: Vec<String> = describe(&unique()).iter().map(|row| row[3].render(SqlType::Text(9))).collect();
+    let keys: Vec<String> =
+        described_columns(unique().def()).iter().map(|row| row[3].render(SqlType::Text(9))).collect();
     assert_eq!(keys, ["PRI", "UNI", "MUL", ""]);
 }
 
@@ -283,7 +290,7 @@ fn a_comment_says_that_a_table_is_fully_replicated() {
 fn comments_are_kept() {
     let text = "CREATE TABLE d.r (a INT PRIMARY KEY COMMENT 'it''s', b INT COMMENT '') COMMENT=\"a \\\\ b\"";
     let table = table_of(text);
-    assert_eq!((table_comment(&table), &*table.columns[0].comment), ("a \\ b", "it's"));
+    assert_eq!((table.def().comment.text(), &*table.columns[0].comment), ("a \\ b", "it's"));
     let shown = show_create("r", &table);
     assert!(shown.contains(" NOT NULL COMMENT 'it''s',\n  `b` int DEFAULT NULL,\n"), "{shown}");
     assert_eq!(table_of(&shown.replace("`r`", "d.r")), table);

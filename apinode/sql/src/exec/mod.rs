@@ -95,8 +95,6 @@ use self::{
     client::Client, lookup::KeySet, pipeline::Pipeline, recursive::KeptFor, spill::Spool, trace::Trace,
 };
 pub(crate) use self::{rebuild::uncovered_rows, unique::entry_table};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::exec::{Backend, Compiled, Rebuild, execute, row_count};
 use crate::{
     bind::tree::Order,
     error::SqlError,

@@ -1,7 +1,5 @@
 //! Stored programs in `information_schema` and in SHOW CREATE.
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::result_type;
 use std::{iter, sync::Arc};
 
 use twofold_proto::{

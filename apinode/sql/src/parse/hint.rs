@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use super::lexer::is_name_byte;
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::hint::max_execution_time;
 
 const NAME: &str = "MAX_EXECUTION_TIME";
 /// The start of the hint as [`keep`] writes it.

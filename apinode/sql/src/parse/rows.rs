@@ -9,8 +9,6 @@ use super::{
     number::{checked_number, number},
     scanner::string,
 };
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::text::cut_rows as cut;
 use crate::{
     charset::Charset,
     expression::{convert::hex_number, function::unhex},
@@ -230,7 +228,6 @@ impl<'t> Scanner<'t> {
 }
 
 #[cfg(test)]
-#[expect(deprecated, reason = "the released `cut` is the shortest way to the rows")]
 mod tests {
     use proptest::prelude::*;
 
@@ -239,6 +236,14 @@ mod tests {
 
     fn rows(text: &str) -> Option<(String, Vec<Vec<Option<Datum>>>)> {
         cut(text).map(|(rest, rows)| (rest, rows.iter().collect()))
+    }
+
+    /// Takes the rows behind the first one out of an INSERT or REPLACE, as the parser does.
+    fn cut(text: &str) -> Option<(String, PlainRows)> {
+        let mut scanner = Scanner::of(text);
+        (scanner.skip_past_values() && scanner.take("(") && scanner.skip_past_closing()).then_some(())?;
+        let (first, rows) = (scanner.passed, PlainRows::take(&mut scanner)?);
+        Some((format!("{} {}", &text[..first], &text[scanner.start..]), rows))
     }
 
     #[test]

@@ -10,8 +10,6 @@ use super::{
     quoting::Quoting,
     syntax_error,
 };
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::text::{check_tokens, cut, split};
 use crate::{
     charset::Charset,
     error::{SqlError, codes},
@@ -269,11 +267,14 @@ fn block_comment(text: &[u8], nests: bool) -> Result<usize, SqlError> {
 }
 
 #[cfg(test)]
-#[expect(deprecated, reason = "they also test the released functions")]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
+        split_in(query, SqlMode::default())
+    }
 
     fn cut(query: &str) -> Vec<String> {
         split(query.as_bytes()).unwrap()
@@ -322,8 +323,11 @@ mod tests {
         assert_eq!(number("`abc''".into()), 1064);
         assert_eq!(number("/* abc".into()), 1064);
         assert_eq!(number("/*! abc".into()), 1064);
-        assert_eq!(check_tokens(&"1,".repeat(TOKENS_MAX)).unwrap_err().number(), 1235);
-        assert_eq!(check_tokens(&format!("'{}'", "1,".repeat(TOKENS_MAX))), Ok(()));
+        let list = "1,".repeat(TOKENS_MAX);
+        let last =
+            |text: &str| super::super::Scanner::of(text).limited().tokens().last().map(|token| token.kind);
+        assert_eq!(last(&list), Some(super::super::lexer::Kind::Excess));
+        assert_ne!(last(&format!("'{list}'")), last(&list));
     }
 
     proptest! {

@@ -2,8 +2,6 @@
 
 use twofold_proto::{operation::Change, value::ValueRef};
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::plan::interpreted;
 use crate::{
     bind::{table::rows, tree::BoundTable},
     error::SqlError,

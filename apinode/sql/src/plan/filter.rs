@@ -6,8 +6,6 @@ use twofold_proto::{
 };
 
 use super::access_path::{Held, as_own, has_collator, held};
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::plan::push;
 use crate::{
     bind::tree::BoundTable,
     error::SqlError,

@@ -57,8 +57,3 @@ mod tests;
 pub use access_path::{Access, Unique};
 pub use filter::Pushed;
 pub use range::{Ranges, Wish};
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::plan::{
-    access, access::access, band, conditions, interpreted, local_time, push, query, rows, tree,
-};

@@ -17,8 +17,6 @@ use super::{
     operators::Preference,
     span::Restrictor,
 };
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::plan::ranges;
 use crate::{
     bind::{
         AggregateKind,

@@ -20,8 +20,6 @@ use super::{
     Stop, Transaction,
     multikey::support::{Budget, is, kind, on_each, pause},
 };
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::redis::size;
 
 /// A larger COUNT of SCAN is reduced to this.
 const COUNT_MAX: u32 = 10_000;

@@ -87,9 +87,7 @@ impl Database {
         let mut session = Session::new(1, Identity::root());
         session.database = Some("d".into());
         let mut templates = TemplateCache::default();
-        #[expect(deprecated, reason = "it cuts as a script does, in the default mode")]
-        for statement in text::cut(query)? {
-            let text = text::decode(&statement, session.charsets.client)?;
+        for text in text::split_in(query, session.sql_mode)? {
             // The server first tries the statement with its literals replaced by placeholders.
             let template = Template::of(&text);
             // With other digits, it is likely to leave a pattern that this statement matches.

@@ -1,10 +1,8 @@
 //! How ALTER TABLE is carried out. `tests/sql/cases/alter_*.slt` check its results.
 
-#![expect(deprecated, reason = "the released functions are tested together with their successors")]
-
 use super::index::TableChange;
 use crate::bind::{
-    tests::{bind, number, table},
+    tests::{bind, number, show_create, table},
     tree::Statement,
     *,
 };
@@ -18,7 +16,8 @@ fn alteration(query: &str) -> Alteration {
 
 #[test]
 fn the_cheapest_atomic_method_is_chosen() {
-    let is_in_place = |query: &str| matches!(alteration(query).method().unwrap(), Method::InPlace(_));
+    let is_in_place =
+        |query: &str| matches!(alteration(query).decoded().choose_method().unwrap(), AlterMethod::InPlace(_));
     for query in [
         "ALTER TABLE t ADD x INT NOT NULL, ADD y TEXT AFTER x, RENAME TO z, COMMENT 'z'",
         "ALTER TABLE t MODIFY b VARCHAR(20), MODIFY p DECIMAL(9,2), MODIFY n INT UNSIGNED, MODIFY at DATETIME(6)",
@@ -56,8 +55,8 @@ fn the_cheapest_atomic_method_is_chosen() {
     }
     let moved = alteration("ALTER TABLE u DROP a, MODIFY f DOUBLE FIRST, ADD x INT AFTER id, LOCK=SHARED");
     assert_eq!(
-        moved.method(),
-        Ok(Method::Rebuild { copied: vec![(0, 3), (1, 0), (3, 2)], blocks_writes: true })
+        moved.decoded().choose_method(),
+        Ok(AlterMethod::Rebuild { copied: vec![(0, 3), (1, 0), (3, 2)], blocks_writes: true })
     );
 }
 
@@ -71,6 +70,7 @@ fn older_clusters_take_steps() {
             other => format!("{other:?}"),
         };
         alteration(query)
+            .decoded()
             .steps()
             .unwrap()
             .map(|steps| steps.into_iter().map(step).collect::<Vec<_>>().join(" "))

@@ -18,8 +18,6 @@ use super::{
     define::check_name,
     key::{checked_prefix, index_name, positions as key_positions},
 };
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::redundant_index;
 use crate::{
     bind::{
         Binder, TableName,

@@ -11,8 +11,6 @@ use twofold_proto::{
     wire::Reader,
 };
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::no_default;
 use crate::{
     bind::tree::{Apply, BoundTable, Select},
     error::{SqlError, codes},
