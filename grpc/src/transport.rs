@@ -32,9 +32,12 @@ pub fn only_grpc(call: Request<()>) -> Result<Request<()>, Status> {
     }
 }
 
-/// Whether this `content-type` is that of gRPC.
+/// Whether this `content-type` is that of gRPC with protobuf, and not gRPC-Web's or another codec's.
 pub fn is_grpc(content_type: &[u8]) -> bool {
-    content_type.starts_with(b"application/grpc")
+    matches!(
+        content_type.split(|byte| *byte == b';').next(),
+        Some(b"application/grpc" | b"application/grpc+proto")
+    )
 }
 
 /// Connects to a node. That, and each call, may take as long as `patience`; name resolution does not count.

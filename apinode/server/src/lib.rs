@@ -5,7 +5,6 @@
 
 pub mod auth;
 pub mod cluster;
-mod compat;
 pub mod durations;
 mod evictions;
 pub mod grpc;

@@ -4,14 +4,14 @@ mod arguments;
 mod combined;
 
 use std::{
-    io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread::available_parallelism,
-    time::Duration,
+    io, net::SocketAddr, path::PathBuf, pin::pin, process::ExitCode, sync::Arc,
+    thread::available_parallelism, time::Duration,
 };
 
 use clap::Parser;
 use tokio::{
     net::{TcpListener, TcpSocket},
-    sync::mpsc,
+    sync::{mpsc, watch},
     task::spawn_local,
     time,
 };
@@ -63,6 +63,8 @@ const BACKLOG: u32 = 1024;
 const OTHER_DESCRIPTORS: u64 = 2048;
 /// How long a node that was asked to stop waits for its answers.
 const STOP_TIME: Duration = Duration::from_secs(10);
+/// How long it then lets gRPC connections deliver their last responses. Streams and idle clients can keep them open.
+const DELIVERY_TIME: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     twofold_docgen::run_if_requested::<Arguments>();
@@ -166,6 +168,8 @@ struct Servers {
     monitor: Monitor,
     web: Arc<Web>,
     choices: Choices,
+    /// Whether the node has been asked to stop.
+    is_stopping: watch::Sender<bool>,
 }
 
 /// The durability of each protocol's requests that choose none. SQL's belongs to its sessions.
@@ -213,7 +217,7 @@ async fn live(
             (Placement { data_node: None, memory }, Stops::Signals(StopRequests::catch()?), None)
         }
     };
-    let (mailboxes, mut reports) =
+    let (mailboxes, mut reports, is_stopping) =
         start(arguments, credentials, config, section, sockets, (&metrics, web), placement)?;
     // A data node that has failed meanwhile ends the process.
     started.into_iter().for_each(|started| _ = started.send(()));
@@ -244,6 +248,7 @@ async fn live(
                     return Err(Failure::System("second stop signal received: exiting without finishing requests".into()));
                 }
                 tracing::info!("stopping: finishing in-flight requests first");
+                is_stopping.send_replace(true);
                 for mailbox in &mailboxes {
                     // One that has ended needs not be told.
                     let _ = mailbox.send(Message::Stop);
@@ -270,7 +275,7 @@ fn describe_ports(section: &ApiNodeConfig) -> String {
     ports.into_iter().filter_map(describe).collect::<Vec<_>>().join(", ")
 }
 
-type Started = (Vec<Mailbox<Message>>, mpsc::UnboundedReceiver<Report>);
+type Started = (Vec<Mailbox<Message>>, mpsc::UnboundedReceiver<Report>, watch::Sender<bool>);
 
 /// Starts the threads.
 fn start(
@@ -345,7 +350,17 @@ fn start(
         redis: arguments.redis_durability,
         memcached: arguments.memcached_durability,
     };
-    let servers = Servers { auth, memcached, sql, redis, http, monitor: Monitor::default(), web, choices };
+    let servers = Servers {
+        auth,
+        memcached,
+        sql,
+        redis,
+        http,
+        monitor: Monitor::default(),
+        web,
+        choices,
+        is_stopping: watch::Sender::new(false),
+    };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
@@ -401,7 +416,7 @@ fn start(
             let _ = report.send(Report::Ended(ended.map_err(|error| error.to_string())));
         })?;
     }
-    Ok((mailboxes, reports))
+    Ok((mailboxes, reports, servers.is_stopping))
 }
 
 /// Sizes the budgets to the memory limit, if there is one. Returns those of each thread's client.
@@ -543,13 +558,18 @@ async fn serve(
         servers.web.add_thread(handle.clone());
         // The process that does not listen any more is about to end.
         let _ = report.send(Report::Serves);
-        server.serve(calls).await;
-        Ok(())
+        let stop =
+            async move { _ = servers.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await };
+        Ok::<_, Box<dyn std::error::Error>>(spawn_local(server.serve(calls, stop)))
     };
-    tokio::select! {
-        () = driver.run() => Ok(()),
-        result = listen => result,
-    }
+    let mut client = pin!(driver.run());
+    let calls = tokio::select! {
+        () = &mut client => return Ok(()),
+        listening = listen => listening?,
+    };
+    client.await;
+    _ = time::timeout(DELIVERY_TIME, calls).await;
+    Ok(())
 }
 
 impl Arguments {

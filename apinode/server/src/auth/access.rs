@@ -23,8 +23,6 @@ use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
     logins::AccountWatch, tokens::Signer, users::identify,
 };
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::Known;
 use crate::memory;
 
 /// How a client has come.

@@ -9,20 +9,14 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use tokio::{net::TcpListener, sync::mpsc, task::spawn_local, time::timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     body::Body,
     codegen::{
         BoxFuture, Service,
-        http::{
-            self, HeaderMap, HeaderValue,
-            header::{AUTHORIZATION, CONTENT_TYPE},
-        },
+        http::{self, HeaderValue, header::AUTHORIZATION},
     },
     server::NamedService,
 };
-use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_runtime::tls;
 
@@ -39,12 +33,6 @@ use crate::{
 
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.
 const KNOWN_TIME: Duration = Duration::from_secs(5);
-/// How long a client may take to say how it speaks.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
-/// Connections that the server has not taken yet.
-const ARRIVALS: usize = 64;
-/// Wait where accepting fails, for want of descriptors.
-const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
 /// What calls know of the connection by which they come.
 #[derive(Clone, Debug)]
@@ -98,45 +86,6 @@ impl Caller {
     }
 }
 
-/// The connections of a port, with TLS or without. To be called in a runtime for tasks that are not `Send`.
-pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Result<Accepted<Caller>>> {
-    let (arrivals, receiver) = mpsc::channel(ARRIVALS);
-    spawn_local(async move {
-        while !arrivals.is_closed() {
-            let stream = match twofold_runtime::descriptors::accept_client(&listener).await {
-                Ok(stream) => stream,
-                Err(error) => {
-                    tracing::warn!("gRPC: cannot accept a connection: {error}");
-                    tokio::time::sleep(ACCEPT_WAIT).await;
-                    continue;
-                }
-            };
-            let (access, arrivals) = (access.clone(), arrivals.clone());
-            spawn_local(async move {
-                let arrived = async {
-                    // Without the delay of small writes, or HTTP/2 stalls for 40 ms at a time.
-                    stream.set_nodelay(true)?;
-                    let stream = access.accept(stream, GRPC).await?;
-                    let caller = Caller::new("gRPC", &stream)?;
-                    Ok::<_, io::Error>(Accepted::new(stream, caller))
-                };
-                match timeout(HANDSHAKE_TIME, arrived).await {
-                    // A server that is gone needs none.
-                    Ok(Ok(stream)) => drop(arrivals.send(Ok(stream)).await),
-                    Ok(Err(error)) => tracing::debug!("gRPC: connection setup failed: {error}"),
-                    Err(_) => tracing::debug!("gRPC: connection setup timed out"),
-                }
-            });
-        }
-    });
-    ReceiverStream::new(receiver)
-}
-
-/// Whether a request's content type is that of gRPC.
-fn has_grpc_content(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()))
-}
-
 /// A name and a password, as HTTP says them.
 fn login(said: &HeaderValue) -> Result<Login, Error> {
     let read = || {
@@ -182,10 +131,6 @@ where
             let error = Error::new(ErrorCode::Internal, "the call has no connection information");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         };
-        if !has_grpc_content(request.headers()) {
-            let error = Error::new(ErrorCode::Malformed, "this port accepts only gRPC requests");
-            return Box::pin(async { Ok(error_status(error).into_http()) });
-        }
         let said = request.headers().get(AUTHORIZATION).cloned();
         if let Some(known) = caller.recent_user(said.as_ref().map(HeaderValue::as_bytes)) {
             let (request, intake) = intake::meter(request, known);

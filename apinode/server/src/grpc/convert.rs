@@ -26,8 +26,6 @@ use super::{
     resolver::Resolver,
 };
 use crate::access::Permitted;
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::grpc::{independent, operations};
 
 fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(code, text))

@@ -1,5 +1,3 @@
-#![expect(deprecated, reason = "the released `operations` is the shortest way to `operation`")]
-
 use std::collections::BTreeMap;
 
 use twofold_proto::{
@@ -36,6 +34,15 @@ fn tables() -> Tables {
     };
     Tables::new(1, &Catalog { version: 1, tables: vec![table], next_table: 8, ..Catalog::default() }, 4)
         .unwrap()
+}
+
+fn operations(
+    tables: &Permitted<'_>,
+    now: ClusterTime,
+    given: &[pb::Operation],
+) -> Result<Assembled, Failure> {
+    let mut tables = Resolver::new(tables);
+    Assembled::of_drafts(given.iter().map(|given| operation(&mut tables, now, &given.into(), None)))
 }
 
 fn int(value: i64) -> pb::Value {

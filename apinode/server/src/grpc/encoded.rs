@@ -23,10 +23,11 @@ use twofold_grpc::{codec::REQUEST_BYTES_MAX, v1::twofold_server::TwofoldServer};
 
 use super::{
     Twofold,
+    compression::with_compression,
     intake::{Metered, Received},
 };
 
-pub(super) const EXECUTE: &str = "/twofold.v1.Twofold/Execute";
+const EXECUTE: &str = "/twofold.v1.Twofold/Execute";
 
 /// A request or response in protobuf's encoding.
 #[derive(Debug)]
@@ -84,7 +85,8 @@ impl<T: Received> Decoder for Verbatim<T> {
 }
 
 fn method<T: Received + Send + 'static>() -> Grpc<Verbatim<T>> {
-    Grpc::new(Verbatim(PhantomData)).apply_max_message_size_config(Some(REQUEST_BYTES_MAX), Some(usize::MAX))
+    with_compression!(Grpc::new(Verbatim(PhantomData)))
+        .apply_max_message_size_config(Some(REQUEST_BYTES_MAX), Some(usize::MAX))
 }
 
 /// The service `twofold.v1.Twofold`.
@@ -97,7 +99,7 @@ pub(super) struct Router {
 impl Router {
     pub fn new(service: Twofold) -> Router {
         let service = Arc::new(service);
-        let generated = TwofoldServer::from_arc(service.clone())
+        let generated = with_compression!(TwofoldServer::from_arc(service.clone()))
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(usize::MAX);
         Router { service, generated }

@@ -4,7 +4,6 @@
 //! keeps the reservation until it ends. In a stream, each message has its own.
 
 use std::{
-    ops::RangeFrom,
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll, ready},
@@ -18,7 +17,10 @@ use tonic::{Code, Request, Status, Streaming, body::Body, codegen::http};
 use twofold_grpc::codec::{self, REQUEST_BYTES_MAX};
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::status::error_status;
+use super::{
+    compression::{Encoding, decompressed},
+    status::error_status,
+};
 use crate::{
     access::Principal,
     auth::lock,
@@ -26,7 +28,7 @@ use crate::{
 };
 
 /// The prefix of a message: a compression flag, and its length.
-const HEADER: usize = 5;
+pub(super) const HEADER: usize = 5;
 const EMPTY_MESSAGE: [u8; HEADER] = [0; HEADER];
 /// The messages of a connection that may wait for memory. Each keeps a stream's window of the connection's window, and the messages
 /// that have their memory need the rest.
@@ -43,6 +45,15 @@ struct Slot {
     /// The encoding of the stream's next message.
     diverted: Option<Vec<u8>>,
     memory: Option<Reservation>,
+    /// The charge for the compressed form of the next message.
+    compressed: Option<Reservation>,
+}
+
+impl Intake {
+    /// Makes this a part of the next message's charge. A separate one could keep that message from ever fitting the budget.
+    pub fn add_to_next(&self, compressed: Option<Reservation>) {
+        lock(&self.0).compressed = compressed;
+    }
 }
 
 /// Prepares the request of an authenticated call. A unary request stays charged until the last clone of its [`Intake`] is dropped.
@@ -53,7 +64,8 @@ pub(super) fn meter(
     let (intake, account) = (Intake::default(), user.share.account().clone());
     request.extensions_mut().insert(user);
     request.extensions_mut().insert(intake.clone());
-    (request.map(|body| Metered::new(body, account, intake.clone())), intake)
+    let encoding = Encoding::take(request.headers_mut());
+    (request.map(|body| Metered::of(body, encoding, account, intake.clone())), intake)
 }
 
 /// The body of a request.
@@ -85,26 +97,23 @@ enum State {
 
 const BETWEEN_MESSAGES: State = State::Header([0; HEADER], 0);
 
-fn length([_, length @ ..]: [u8; HEADER]) -> usize {
+pub(super) fn length([_, length @ ..]: [u8; HEADER]) -> usize {
     u32::from_be_bytes(length) as usize
 }
 
-/// Whether a message is charged. Tonic refuses a compressed or oversized one at its header.
+/// The header of an uncompressed message of at most [`REQUEST_BYTES_MAX`].
+pub(super) fn header(length: usize) -> [u8; HEADER] {
+    let [a, b, c, d] = (length as u32).to_be_bytes();
+    [0, a, b, c, d]
+}
+
+/// Whether a message is charged. An oversized one is refused at its header.
 fn is_large(header: [u8; HEADER]) -> bool {
-    header[0] == 0 && (SMALL_REQUEST + 1..=REQUEST_BYTES_MAX).contains(&length(header))
+    (SMALL_REQUEST + 1..=REQUEST_BYTES_MAX).contains(&length(header))
 }
 
-/// Where the message is, if these bytes are exactly one that is neither compressed nor charged.
-pub(super) fn small_message(bytes: &[u8]) -> Option<RangeFrom<usize>> {
-    let (&header, message) = bytes.split_first_chunk()?;
-    (header[0] == 0 && length(header) == message.len() && !is_large(header)).then_some(HEADER..)
-}
-
-/// A message with its prefix.
-pub(super) fn framed(message: &[u8]) -> Result<Bytes, Status> {
-    let length =
-        u32::try_from(message.len()).map_err(|_| Status::resource_exhausted("the response exceeds 4 GiB"))?;
-    Ok([&[0][..], &length.to_be_bytes(), message].concat().into())
+pub(super) fn truncated() -> Status {
+    Status::internal("the request ends in the middle of a message")
 }
 
 /// A place among the messages of a connection that wait for memory.
@@ -116,8 +125,13 @@ impl Drop for Place {
     }
 }
 
-async fn reserve(account: Arc<Account>, bytes: usize) -> Result<Reservation, Refusal> {
-    let mut memory = Reservation::new(&account, Purpose::GrpcRequests);
+async fn reserve(
+    account: Arc<Account>,
+    more: usize,
+    compressed: Option<Reservation>,
+) -> Result<Reservation, Refusal> {
+    let mut memory = compressed.unwrap_or_else(|| Reservation::new(&account, Purpose::GrpcRequests));
+    let bytes = memory.bytes() + more;
     if let Err(refusal) = memory.resize_request(bytes) {
         if !account.connection.queued_messages.take(1) {
             return Err(refusal);
@@ -131,6 +145,22 @@ async fn reserve(account: Arc<Account>, bytes: usize) -> Result<Reservation, Ref
 impl Metered {
     fn new(body: Body, account: Arc<Account>, intake: Intake) -> Metered {
         Metered { body, account, intake, unread: Bytes::new(), state: BETWEEN_MESSAGES, awaited: None }
+    }
+
+    fn of(mut body: Body, encoding: Option<Encoding>, account: Arc<Account>, intake: Intake) -> Metered {
+        if let Some(encoding) = encoding {
+            body = decompressed(
+                Metered::new(body, account.clone(), Intake::default()),
+                encoding,
+                intake.clone(),
+            );
+        }
+        Metered::new(body, account, intake)
+    }
+
+    /// Ends the charge for the last message, which allows for another large one.
+    pub fn take_charge(&self) -> Option<Reservation> {
+        lock(&self.intake.0).memory.take()
     }
 
     /// Consumes some of `unread`, which is not empty. Returns the bytes to pass on, if any.
@@ -155,11 +185,15 @@ impl Metered {
                 if !is_large(header) {
                     return Ok(Some(self.pass(header)));
                 }
-                if lock(&self.intake.0).memory.is_some() {
+                let mut slot = lock(&self.intake.0);
+                if slot.memory.is_some() {
                     let text = "this method takes one request message, but the call has several";
                     return Err(error_status(Error::new(ErrorCode::Malformed, text)));
                 }
-                self.state = State::Queued(header, Box::pin(reserve(self.account.clone(), length(header))));
+                self.state = State::Queued(
+                    header,
+                    Box::pin(reserve(self.account.clone(), length(header), slot.compressed.take())),
+                );
                 Ok(None)
             }
             State::Queued(..) => Ok(None),
@@ -199,7 +233,8 @@ impl Metered {
     fn admit(&mut self, header: [u8; HEADER], memory: Reservation) -> Option<Bytes> {
         let mut slot = lock(&self.intake.0);
         slot.memory = Some(memory);
-        if slot.is_stream {
+        // Tonic refuses a flag that is left.
+        if slot.is_stream && header[0] == 0 {
             let left = length(header);
             self.state = State::Diverting { left, message: Vec::with_capacity(left) };
             return None;
@@ -239,9 +274,7 @@ impl HttpBody for Metered {
                 match frame.transpose()?.map(Frame::into_data) {
                     Some(Ok(data)) => this.unread = data,
                     _ if matches!(this.state, State::Header(_, 1..) | State::Diverting { .. }) => {
-                        return Poll::Ready(Some(Err(Status::internal(
-                            "the request ends in the middle of a message",
-                        ))));
+                        return Poll::Ready(Some(Err(truncated())));
                     }
                     trailers => return Poll::Ready(trailers.and_then(Result::err).map(Ok)),
                 }
@@ -304,6 +337,9 @@ impl<T: Received> Stream for Messages<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
+    use flate2::{Compression, bufread::GzEncoder};
     use http_body_util::StreamBody;
     use prost::Message;
     use tokio_stream::StreamExt;
@@ -325,13 +361,21 @@ mod tests {
 
     /// The request that tonic makes of a body that arrives in frames of this size.
     fn request(bytes: &[u8], frame: usize) -> (Request<Streaming<SqlRequest>>, Arc<Account>) {
+        encoded_request(bytes, frame, None)
+    }
+
+    fn encoded_request(
+        bytes: &[u8],
+        frame: usize,
+        encoding: Option<Encoding>,
+    ) -> (Request<Streaming<SqlRequest>>, Arc<Account>) {
         let frames =
             bytes.chunks(frame).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
         let body = Body::new(StreamBody::new(tokio_stream::iter(frames.collect::<Vec<_>>())));
         let account = memory::connect("gRPC", None, ([127, 0, 0, 1], 1).into(), None).account(None);
         let (intake, decoder) =
             (Intake::default(), codec::Checked::<SqlRequest, SqlRequest>::default().decoder());
-        let body = Metered::new(body, account.clone(), intake.clone());
+        let body = Metered::of(body, encoding, account.clone(), intake.clone());
         let mut request = Request::new(Streaming::new_request(decoder, body, None, None));
         request.extensions_mut().insert(intake);
         (request, account)
@@ -354,6 +398,35 @@ mod tests {
             assert!(messages.next().await.is_none());
             assert_eq!(account.bytes(Purpose::GrpcRequests), 0);
         }
+    }
+
+    fn compress(framed: &[u8], level: u32) -> Vec<u8> {
+        let mut message = Vec::new();
+        GzEncoder::new(&framed[HEADER..], Compression::new(level)).read_to_end(&mut message).unwrap();
+        [&[1], &header(message.len())[1..], &message].concat()
+    }
+
+    #[tokio::test]
+    async fn a_compressed_message_is_charged_for_both_its_forms() {
+        for (level, frame) in [(0, 1000), (6, 1), (6, usize::MAX)] {
+            let compressed = SIZES.map(|size| compress(&encode(&[size]), level));
+            let (request, account) = encoded_request(&compressed.concat(), frame, Some(Encoding::Gzip));
+            let mut messages = Messages::new(request);
+            for (size, compressed) in SIZES.into_iter().zip(compressed) {
+                let message = messages.next().await.unwrap().unwrap();
+                let forms = [message.encoded_len(), compressed.len() - HEADER];
+                let charged = forms.into_iter().filter(|bytes| *bytes > SMALL_REQUEST).sum();
+                assert_eq!((message.sql.len(), account.bytes(Purpose::GrpcRequests)), (size, charged));
+            }
+            assert!(messages.next().await.is_none());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_message_that_decompresses_beyond_the_limit_is_refused() {
+        let bytes = compress(&vec![0; HEADER + REQUEST_BYTES_MAX + 1], 1);
+        let (request, _) = encoded_request(&bytes, 16 << 10, Some(Encoding::Gzip));
+        assert_eq!(Messages::new(request).next().await.unwrap().unwrap_err().code(), Code::OutOfRange);
     }
 
     #[tokio::test]

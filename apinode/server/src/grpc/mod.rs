@@ -4,13 +4,12 @@ mod access;
 pub(crate) mod automatic;
 mod change_messages;
 pub mod changes;
+mod compression;
 mod contained;
 pub mod convert;
 mod encoded;
 pub(crate) mod execute;
 mod health;
-#[doc(hidden)]
-pub mod http2;
 mod ids;
 mod intake;
 pub(crate) mod operation;
@@ -23,9 +22,7 @@ pub(crate) mod scan;
 mod server;
 mod session;
 mod snapshot;
-mod socket;
 pub mod status;
-mod streams;
 pub(crate) mod unwritten;
 
 use std::{
@@ -58,8 +55,6 @@ use twofold_proto::{
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::grpc::services;
 use crate::{
     access::{Access, Permitted, Principal, permit, require},
     auth::lock,
@@ -68,8 +63,9 @@ use crate::{
     sql,
     triggers::Triggers,
 };
+pub use access::Caller;
 use access::Guarded;
-pub use access::{Caller, incoming};
+use compression::with_compression;
 use encoded::{Encoded, Router, not_routed};
 use execute::{Assemble, Batch, Executed};
 use intake::{Intake, Messages};
@@ -120,31 +116,29 @@ pub(crate) fn routes(service: Twofold, access: Access) -> Result<Routes, tonic_r
     };
     let mut routes = RoutesBuilder::default();
     routes
-        .add_service(Guarded { service: crate::replication::service(handle.clone()), access: access.clone() })
-        .add_service(Guarded { service: changes::service(), access: access.clone() })
+        .add_service(Guarded {
+            service: with_compression!(crate::replication::service(handle.clone())),
+            access: access.clone(),
+        })
+        .add_service(Guarded { service: with_compression!(changes::service()), access: access.clone() })
         .add_service(Counted { service: Guarded { service, access }, handle, calls })
         // These need no login, so their requests have no account.
-        .add_service(health_service.max_decoding_message_size(SMALL_REQUEST))
-        .add_service(reflection().build_v1()?.max_decoding_message_size(SMALL_REQUEST))
-        .add_service(reflection().build_v1alpha()?.max_decoding_message_size(SMALL_REQUEST));
+        .add_service(with_compression!(health_service).max_decoding_message_size(SMALL_REQUEST))
+        .add_service(with_compression!(reflection().build_v1()?).max_decoding_message_size(SMALL_REQUEST))
+        .add_service(
+            with_compression!(reflection().build_v1alpha()?).max_decoding_message_size(SMALL_REQUEST),
+        );
     Ok(routes.routes())
 }
 
 /// How long a call may take here: the deadline that it came with, less what its answer needs to be in time.
 fn call_deadline(metadata: &MetadataMap) -> Option<Duration> {
-    timeout(metadata).map(within)
-}
-
-fn within(timeout: Duration) -> Duration {
-    timeout - RETURN_TIME.min(timeout / 4)
+    timeout(metadata).map(|whole| whole - RETURN_TIME.min(whole / 4))
 }
 
 /// The deadline that the call itself came with.
 fn timeout(metadata: &MetadataMap) -> Option<Duration> {
-    parse_timeout(metadata.get("grpc-timeout")?.to_str().ok()?)
-}
-
-fn parse_timeout(text: &str) -> Option<Duration> {
+    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok()?;
     let timeout = match unit {
@@ -413,7 +407,7 @@ impl Twofold {
     }
 }
 
-// Only `services` creates a `Twofold`, so no call bypasses its `Router`.
+// Only `Server` creates a `Twofold`, so no call bypasses its `Router`.
 #[tonic::async_trait]
 impl twofold_server::Twofold for Twofold {
     async fn execute(&self, _: Request<pb::ExecuteRequest>) -> Reply<pb::ExecuteResponse> {

@@ -1,186 +1,170 @@
-//! The HTTP/2 server of the gRPC port. It answers a small `Execute` call itself, and passes other calls to tonic's services.
+//! The gRPC port: its connections, and the settings of tonic's server.
 
-use std::{convert::Infallible, future::poll_fn, pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
-use prost::bytes::Bytes;
-use tokio::{net::TcpListener, select, task::spawn_local};
-use tokio_stream::StreamExt;
-use tonic::{Status, body::Body, codegen::http::Response, service::Routes, transport::server::Connected};
-use tower::ServiceExt;
-use twofold_client::handle::Handle;
-use twofold_grpc::transport::{Accepted, is_grpc};
-use twofold_runtime::panics::contain;
-
-use super::{
-    Caller, Origin, Twofold, contained,
-    encoded::EXECUTE,
-    http2::{Fields, HEADER_BYTES_MAX, Reason},
-    incoming,
-    intake::framed,
-    parse_timeout, routes,
-    socket::Socket,
-    status::error_status,
-    streams::{RequestBody, Responder},
-    unwritten, within,
+use futures_util::future::Either;
+use rustix::net::sockopt;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    select,
+    sync::mpsc,
+    task::spawn_local,
+    time::timeout,
 };
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{
+    Status,
+    body::Body,
+    codegen::http::{Request, Response, StatusCode, header::CONTENT_TYPE},
+    service::Routes,
+    transport::server::Connected,
+};
+use tower::{ServiceExt, service_fn};
+use twofold_client::handle::Handle;
+use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
+
+use super::{Caller, Twofold, compression, routes};
 use crate::{
-    access::{Access, Principal},
-    memory::Watched,
+    access::Access,
+    memory::{self, Watched},
     sql,
 };
+
+/// The unread request data of a call and of a connection. See `QUEUED_MAX` in `intake.rs` for their ratio.
+const STREAM_WINDOW: u32 = 256 << 10;
+const CONNECTION_WINDOW: u32 = 32 << 20;
+/// The calls of a connection.
+const STREAMS_MAX: u32 = 1 << 16;
+/// The size of a call's metadata, in which HTTP/2 adds [`FIELD_OVERHEAD`] to each field.
+const METADATA_BYTES_MAX: usize = 16 << 10;
+const FIELD_OVERHEAD: usize = 32;
+/// Beyond this size, the library refuses the metadata without a gRPC status.
+const HEADER_LIST_BYTES_MAX: u32 = 128 << 10;
+/// How long a client may take for its first byte and for TLS.
+const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+/// A silent connection is probed, so that the transactions of a host that is gone end within 20 s. The pings of HTTP/2 would queue
+/// behind the responses that a proxy has not read yet, and so end a slow scan.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_PROBES: u32 = 5;
+/// Connections that the server has not taken yet.
+const ARRIVALS: usize = 64;
+/// The pause after accepting has failed, for lack of descriptors.
+const ACCEPT_WAIT: Duration = Duration::from_millis(100);
+
+/// It is closed if its client stalls while others need its memory.
+type Connection = Watched<Accepted<Caller>, Arc<memory::Connection>>;
+
+impl Connected for Connection {
+    type ConnectInfo = Caller;
+
+    fn connect_info(&self) -> Caller {
+        self.0.connect_info()
+    }
+}
 
 /// The gRPC server of one thread.
 #[derive(Debug)]
 pub struct Server {
-    service: Twofold,
     routes: Routes,
     access: Access,
-}
-
-enum Reply {
-    /// The only message of a successful call, with its prefix.
-    Message(Bytes),
-    Other(Box<Response<Body>>),
-    /// The request is not valid HTTP.
-    Malformed,
-}
-
-impl Reply {
-    fn error(status: Status) -> Reply {
-        Reply::Other(Box::new(status.into_http()))
-    }
-}
-
-/// The fields of a request that the server reads itself. Of a repeated field, the first counts.
-#[derive(Default)]
-struct Head<'f> {
-    path: Option<&'f [u8]>,
-    content_type: Option<&'f [u8]>,
-    authorization: Option<&'f [u8]>,
-    timeout: Option<&'f [u8]>,
-}
-
-impl<'f> Head<'f> {
-    fn of(fields: &'f Fields) -> Head<'f> {
-        let mut head = Head::default();
-        for (name, value) in fields.iter() {
-            let field = match name {
-                b":path" => &mut head.path,
-                b"content-type" => &mut head.content_type,
-                b"authorization" => &mut head.authorization,
-                b"grpc-timeout" => &mut head.timeout,
-                _ => continue,
-            };
-            field.get_or_insert(value);
-        }
-        head
-    }
-
-    fn is_execute(&self) -> bool {
-        self.path == Some(EXECUTE.as_bytes()) && self.content_type.is_some_and(is_grpc)
-    }
-
-    fn time_limit(&self) -> Option<Duration> {
-        parse_timeout(str::from_utf8(self.timeout?).ok()?)
-    }
 }
 
 impl Server {
     /// Needs a runtime for local tasks.
     ///
     /// # Errors
-    /// As for [`services`](super::services).
+    /// If the descriptors of the services are damaged, which a build cannot bring about.
     pub fn new(
         handle: Handle,
         statements: Arc<sql::Server>,
         access: Access,
     ) -> Result<Server, tonic_reflection::server::Error> {
-        let service = Twofold::new(handle, statements);
-        Ok(Server { routes: routes(service.clone(), access.clone())?.prepare(), service, access })
+        Ok(Server { routes: routes(Twofold::new(handle, statements), access.clone())?.prepare(), access })
     }
 
-    /// Serves the connections of a port until it is dropped.
-    pub async fn serve(self, listener: TcpListener) {
-        let (mut connections, server) = (incoming(listener, self.access.clone()), Rc::new(self));
-        while let Some(Ok(stream)) = connections.next().await {
-            spawn_local(server.clone().serve_connection(stream));
+    /// Serves the connections of a port. After `stop` it sends GOAWAY, and returns when their calls have ended.
+    pub async fn serve(self, listener: TcpListener, stop: impl Future<Output = ()>) {
+        let (arrivals, connections) = mpsc::channel(ARRIVALS);
+        spawn_local(accept(listener, self.access, arrivals));
+        let service = service_fn(move |mut request: Request<Body>| match refusal(&request) {
+            Some(response) => Either::Left(std::future::ready(Ok::<_, Infallible>(response))),
+            None => {
+                compression::choose_for_response(request.headers_mut());
+                Either::Right(self.routes.clone().oneshot(request))
+            }
+        });
+        let served = tonic::transport::Server::builder()
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_concurrent_streams(STREAMS_MAX)
+            // By default, the connection is closed if 20 calls are cancelled before they have started.
+            .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
+            .http2_max_header_list_size(HEADER_LIST_BYTES_MAX)
+            .serve_with_incoming_shutdown(service, ReceiverStream::new(connections), stop);
+        if let Err(error) = served.await {
+            tracing::error!("gRPC: the server has failed: {error}");
         }
     }
+}
 
-    async fn serve_connection(self: Rc<Self>, stream: Accepted<Caller>) {
-        let caller = Rc::new(stream.connect_info());
-        let start = |fields, body, responder| {
-            // Tokio would copy an unboxed future eight times.
-            spawn_local(Box::pin(self.clone().serve_call(caller.clone(), fields, body, responder)));
+/// The response to a request that no service may see.
+fn refusal(request: &Request<Body>) -> Option<Response<Body>> {
+    let headers = request.headers();
+    if !headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes())) {
+        let mut response = Status::invalid_argument("this port accepts only gRPC requests").into_http();
+        *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        return Some(response);
+    }
+    let bytes: usize =
+        headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_OVERHEAD).sum();
+    (bytes > METADATA_BYTES_MAX).then(|| {
+        Status::resource_exhausted(format!(
+            "the metadata of the call exceeds {} KiB",
+            METADATA_BYTES_MAX >> 10
+        ))
+        .into_http()
+    })
+}
+
+/// Accepts connections until the server has stopped.
+async fn accept(listener: TcpListener, access: Access, arrivals: mpsc::Sender<io::Result<Connection>>) {
+    loop {
+        let accepted = select! {
+            accepted = twofold_runtime::descriptors::accept_client(&listener) => accepted,
+            () = arrivals.closed() => return,
         };
-        if let Err(error) = Socket::new(Watched(stream, caller.memory.clone())).serve(start).await {
-            tracing::debug!("gRPC: a connection has failed: {error}");
-        }
-    }
-
-    /// Runs a call until it has been answered, or its client cancels it.
-    async fn serve_call(
-        self: Rc<Self>,
-        caller: Rc<Caller>,
-        fields: Fields,
-        body: RequestBody,
-        responder: Responder,
-    ) {
-        let head = Head::of(&fields);
-        let limit = head.time_limit();
-        let expiry = async {
-            match limit {
-                Some(limit) => tokio::time::sleep(limit).await,
-                None => std::future::pending().await,
+        let stream = match accepted {
+            Ok(stream) => stream,
+            Err(error) => {
+                tracing::warn!("gRPC: cannot accept a connection: {error}");
+                tokio::time::sleep(ACCEPT_WAIT).await;
+                continue;
             }
         };
-        let reply = select! {
-            biased;
-            reply = self.reply(&caller, (&fields, &head), body, limit) => reply,
-            () = poll_fn(|context| responder.poll_reset(context)) => return,
-            () = expiry => Reply::error(Status::cancelled("Timeout expired")),
-        };
-        match reply {
-            Reply::Message(message) => responder.send_message(message).await,
-            Reply::Other(response) => Box::pin(responder.send_response(*response)).await,
-            Reply::Malformed => responder.reset(Reason::PROTOCOL_ERROR),
-        }
+        let (access, arrivals) = (access.clone(), arrivals.clone());
+        spawn_local(async move {
+            match timeout(HANDSHAKE_TIME, set_up(stream, &access)).await {
+                // A server that has stopped needs none.
+                Ok(Ok(connection)) => drop(arrivals.send(Ok(connection)).await),
+                Ok(Err(error)) => tracing::debug!("gRPC: connection setup failed: {error}"),
+                Err(_) => tracing::debug!("gRPC: connection setup timed out"),
+            }
+        });
     }
+}
 
-    async fn reply(
-        &self,
-        caller: &Caller,
-        (fields, head): (&Fields, &Head<'_>),
-        mut body: RequestBody,
-        limit: Option<Duration>,
-    ) -> Reply {
-        if fields.is_too_large() {
-            let text = format!("the metadata of the call exceeds {} KiB", HEADER_BYTES_MAX >> 10);
-            return Reply::error(Status::resource_exhausted(text));
-        }
-        if head.is_execute()
-            && let Some(user) = caller.recent_user(head.authorization)
-            && let Some(message) = body.only_message().await
-        {
-            let executed = contain(pin!(self.execute(caller, &user, &message, limit))).await;
-            return executed.map_err(contained::status).flatten().map_or_else(Reply::error, Reply::Message);
-        }
-        let Some(mut request) = fields.to_request(body) else { return Reply::Malformed };
-        request.extensions_mut().insert(caller.clone());
-        let Ok::<_, Infallible>(response) = Box::pin(self.routes.clone().oneshot(request)).await;
-        Reply::Other(Box::new(response))
-    }
-
-    async fn execute(
-        &self,
-        caller: &Caller,
-        user: &Principal,
-        message: &Bytes,
-        limit: Option<Duration>,
-    ) -> Result<Bytes, Status> {
-        let _open = self.service.calls.open(&self.service.handle).map_err(error_status)?;
-        let origin = Origin { user, peer: Some(caller.way.peer), deadline: limit.map(within) };
-        let (response, held) = self.service.execute_message(&origin, message).await?;
-        Ok(unwritten::message(framed(&response.0)?, held, &caller.memory))
-    }
+async fn set_up(stream: TcpStream, access: &Access) -> io::Result<Connection> {
+    // Otherwise HTTP/2 stalls for 40 ms at a time.
+    stream.set_nodelay(true)?;
+    sockopt::set_socket_keepalive(&stream, true)?;
+    sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES)?;
+    // The library would wait for a silent client for ever.
+    stream.peek(&mut [0]).await?;
+    let stream = access.accept(stream, GRPC).await?;
+    let caller = Caller::new("gRPC", &stream)?;
+    let memory = caller.memory.clone();
+    Ok(Watched(Accepted::new(stream, caller), memory))
 }

@@ -64,13 +64,13 @@ impl<T> Stream for Unwritten<T> {
 struct OnItsWay(Arc<Held>);
 
 /// Bytes of a body, which the connection drops when they are written; the body itself is gone long before.
-struct Owned<H> {
+struct Owned {
     bytes: Bytes,
-    _held: Option<H>,
+    _held: Option<Arc<Held>>,
     _unread: UnreadResponse,
 }
 
-impl<H> AsRef<[u8]> for Owned<H> {
+impl AsRef<[u8]> for Owned {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -83,11 +83,6 @@ pub(super) fn response<T>(message: T, held: Option<Held>) -> Response<T> {
         response.extensions_mut().insert(OnItsWay(Arc::new(held)));
     }
     response
-}
-
-/// The only message of a response, tied to what is held for it and to its connection's wait.
-pub(super) fn message(bytes: Bytes, held: Option<Held>, connection: &Arc<Connection>) -> Bytes {
-    Bytes::from_owner(Owned { bytes, _held: held, _unread: connection.unread_response() })
 }
 
 /// Ties what is held for a response, and its connection's wait, to the bytes of its body.

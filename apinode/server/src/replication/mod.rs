@@ -13,6 +13,3 @@ mod supervisor;
 pub use receiver::decrypt_with;
 pub(crate) use service::service;
 pub use supervisor::supervise_with_sql;
-
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::supervise;

@@ -33,7 +33,9 @@ pub(crate) async fn serve(handle: Handle) -> Channel {
     let address = listener.local_addr().unwrap();
     let statements = crate::common::sql_server(10);
     let access = access(&handle);
-    tokio::task::spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
+    tokio::task::spawn_local(
+        grpc::Server::new(handle, statements, access).unwrap().serve(listener, std::future::pending()),
+    );
     Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
 

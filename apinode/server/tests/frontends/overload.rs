@@ -177,7 +177,9 @@ fn calls_beyond_what_can_be_done_are_refused() {
         let (listener, address) = listen().await;
         let access = access(&handle);
         let statements = crate::common::sql_server(1);
-        spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
+        spawn_local(
+            grpc::Server::new(handle, statements, access).unwrap().serve(listener, std::future::pending()),
+        );
         let mut clients = Vec::new();
         for _ in 0..10 {
             let channel = Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap();

@@ -1,40 +1,46 @@
-//! HTTP/2 below the generated client. A small `Execute` call bypasses tonic, and must be answered as if it had not.
+//! HTTP/2 below the generated client.
 
 use std::net::SocketAddr;
 
 use prost::{Message, bytes::Bytes};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    task::spawn_local,
-    time::Instant,
-};
-use tonic::{codegen::http, transport::Server};
+use tokio::{io::AsyncReadExt, net::TcpStream, sync::oneshot, task::spawn_local};
+use tonic::{codec::CompressionEncoding, codegen::http};
 
 use super::*;
 
-/// The address of the node's server, or of its services in tonic's.
-async fn listen(uses_tonic: bool) -> SocketAddr {
+async fn listen() -> SocketAddr {
+    listen_until(std::future::pending()).await
+}
+
+async fn listen_until(stop: impl Future<Output = ()> + 'static) -> SocketAddr {
     let (listener, handle) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Fake::new().start());
     let (address, access) = (listener.local_addr().unwrap(), access(&handle));
-    let statements = crate::common::sql_server(10);
-    if uses_tonic {
-        #[expect(deprecated, reason = "tonic's server is the reference")]
-        let services = grpc::services(handle, statements, access.clone()).await.unwrap();
-        spawn_local(
-            Server::builder().add_routes(services).serve_with_incoming(grpc::incoming(listener, access)),
-        );
-    } else {
-        spawn_local(grpc::Server::new(handle, statements, access).unwrap().serve(listener));
-    }
+    spawn_local(
+        grpc::Server::new(handle, crate::common::sql_server(10), access).unwrap().serve(listener, stop),
+    );
     address
 }
 
+async fn connect(address: SocketAddr) -> h2::client::SendRequest<Bytes> {
+    let (client, connection) =
+        h2::client::handshake(TcpStream::connect(address).await.unwrap()).await.unwrap();
+    spawn_local(connection);
+    client
+}
+
+fn head(content_type: &str, encoding: &str) -> http::Request<()> {
+    let head = http::Request::post("http://node/twofold.v1.Twofold/Execute");
+    head.header("content-type", content_type).header("grpc-encoding", encoding).body(()).unwrap()
+}
+
 /// Calls `Execute` with these DATA frames. Returns the status code and the body of the response.
-async fn call(client: &mut h2::client::SendRequest<Bytes>, frames: &[&[u8]]) -> (Code, Vec<u8>) {
-    let head = http::Request::post("http://node/twofold.v1.Twofold/Execute")
-        .header("content-type", "application/grpc");
-    let (response, mut stream) = client.send_request(head.body(()).unwrap(), frames.is_empty()).unwrap();
+async fn call(
+    client: &mut h2::client::SendRequest<Bytes>,
+    encoding: &str,
+    frames: &[&[u8]],
+) -> (Code, Vec<u8>) {
+    let (response, mut stream) =
+        client.send_request(head("application/grpc", encoding), frames.is_empty()).unwrap();
     for (number, frame) in (1..).zip(frames) {
         stream.send_data(Bytes::copy_from_slice(frame), number == frames.len()).unwrap();
     }
@@ -47,7 +53,7 @@ async fn call(client: &mut h2::client::SendRequest<Bytes>, frames: &[&[u8]]) -> 
     (Status::from_header_map(&trailers).unwrap().code(), bytes)
 }
 
-async fn replies_to_every_framing(address: SocketAddr) -> Vec<(Code, Vec<u8>)> {
+async fn replies_to_every_framing(address: SocketAddr, encoding: &str) -> Vec<(Code, Vec<u8>)> {
     let mut client = TwofoldClient::connect(format!("http://{address}")).await.unwrap();
     create(&mut client).await;
     transaction(&mut client, vec![insert(1, "one")]).await.unwrap();
@@ -69,21 +75,18 @@ async fn replies_to_every_framing(address: SocketAddr) -> Vec<(Code, Vec<u8>)> {
         &[&[0, 0, 0, 0, 1, 255]],
         &[],
     ];
-    let (mut client, connection) =
-        h2::client::handshake(TcpStream::connect(address).await.unwrap()).await.unwrap();
-    spawn_local(connection);
-    let mut replies = Vec::new();
+    let (mut client, mut replies) = (connect(address).await, Vec::new());
     for frames in bodies {
-        replies.push(call(&mut client, frames).await);
+        replies.push(call(&mut client, encoding, frames).await);
     }
     replies
 }
 
 #[test]
-fn every_framing_of_a_call_gets_the_reply_of_tonic() {
+fn the_framing_of_a_call_does_not_matter() {
     twofold_runtime::thread::runtime().unwrap().block_on(async {
-        let replies = replies_to_every_framing(listen(false).await).await;
-        assert_eq!(replies, replies_to_every_framing(listen(true).await).await);
+        let replies = replies_to_every_framing(listen().await, "identity").await;
+        assert_eq!(replies, replies_to_every_framing(listen().await, "gzip").await);
         assert!(
             replies[..5]
                 .iter()
@@ -96,7 +99,7 @@ fn every_framing_of_a_call_gets_the_reply_of_tonic() {
 #[test]
 fn concurrent_calls_complete_through_small_windows() {
     twofold_runtime::thread::runtime().unwrap().block_on(async {
-        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", listen(false).await));
+        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", listen().await));
         let channel =
             endpoint.unwrap().initial_stream_window_size(700).initial_connection_window_size(65_535);
         let mut client = TwofoldClient::new(channel.connect().await.unwrap());
@@ -119,7 +122,7 @@ fn concurrent_calls_complete_through_small_windows() {
 #[test]
 fn too_much_metadata_fails_only_its_call() {
     twofold_runtime::thread::runtime().unwrap().block_on(async {
-        let mut client = TwofoldClient::connect(format!("http://{}", listen(false).await)).await.unwrap();
+        let mut client = TwofoldClient::connect(format!("http://{}", listen().await)).await.unwrap();
         for (bytes, code) in [(15_000, Code::Ok), (70_000, Code::ResourceExhausted), (10, Code::Ok)] {
             let mut request = tonic::Request::new(pb::ListTablesRequest::default());
             request.metadata_mut().insert("trace", "x".repeat(bytes).parse().unwrap());
@@ -132,20 +135,73 @@ fn too_much_metadata_fails_only_its_call() {
 }
 
 #[test]
-fn a_client_that_answers_no_ping_is_disconnected() {
-    const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    const PING_HEADER: &[u8] = b"\0\0\x08\x06\0\0\0\0\0";
+fn a_silent_client_is_disconnected() {
     twofold_runtime::thread::runtime().unwrap().block_on(async {
-        let (mut stream, mut received) = (TcpStream::connect(listen(false).await).await.unwrap(), Vec::new());
-        let start = Instant::now();
-        stream.write_all(PREFACE_AND_SETTINGS).await.unwrap();
-        // The server acknowledges the settings once its handshake is over.
-        while !received.windows(5).any(|header| header == b"\0\0\0\x04\x01") {
-            assert_ne!(stream.read_buf(&mut received).await.unwrap(), 0);
-        }
+        let mut stream = TcpStream::connect(listen().await).await.unwrap();
         tokio::time::pause();
-        stream.read_to_end(&mut received).await.unwrap();
-        assert!(received.windows(PING_HEADER.len()).any(|header| header == PING_HEADER));
-        assert!(start.elapsed() >= Duration::from_secs(20));
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+    });
+}
+
+#[test]
+fn other_content_types_and_encodings_are_refused() {
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let mut client = connect(listen().await).await;
+        for (content_type, status) in [
+            ("application/json", 415),
+            ("application/grpc-web", 415),
+            ("application/grpc+json", 415),
+            ("application/grpc+proto", 200),
+        ] {
+            let (response, _) = client.send_request(head(content_type, "identity"), true).unwrap();
+            assert_eq!(response.await.unwrap().status(), status, "{content_type}");
+        }
+        assert_eq!(call(&mut client, "snappy", &[]).await.0, Code::Unimplemented);
+    });
+}
+
+#[test]
+fn a_compressed_call_gets_a_compressed_response() {
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let plain = TwofoldClient::connect(format!("http://{}", listen().await)).await.unwrap();
+        create(&mut plain.clone()).await;
+        for encoding in [CompressionEncoding::Gzip, CompressionEncoding::Deflate] {
+            let accepting = plain.clone().accept_compressed(encoding);
+            for (mut client, is_compressed) in
+                [(accepting.clone().send_compressed(encoding), true), (accepting, false)]
+            {
+                for reads in [1, 10_000] {
+                    let request = pb::ExecuteRequest {
+                        operations: vec![read(1); reads],
+                        mode: pb::Mode::Independent.into(),
+                        options: None,
+                    };
+                    let response = client.execute(request).await.unwrap();
+                    assert_eq!(response.metadata().contains_key("grpc-encoding"), is_compressed);
+                    assert_eq!(response.get_ref().results.len(), reads);
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_stopping_server_finishes_its_calls_and_takes_no_more() {
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let (stop, stopped) = oneshot::channel();
+        let mut client = connect(listen_until(async { stopped.await.unwrap() }).await).await;
+        let (response, mut request) =
+            client.send_request(head("application/grpc", "identity"), false).unwrap();
+        call(&mut client, "identity", &[]).await;
+        stop.send(()).unwrap();
+        let refusal = loop {
+            match client.clone().ready().await {
+                Ok(_) => tokio::task::yield_now().await,
+                Err(error) => break error,
+            }
+        };
+        assert!(refusal.is_go_away() && refusal.reason() == Some(h2::Reason::NO_ERROR), "{refusal}");
+        request.send_data(Bytes::from_static(&[0; 5]), true).unwrap();
+        assert_eq!(response.await.unwrap().status(), 200);
     });
 }
