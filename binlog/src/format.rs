@@ -116,6 +116,8 @@ pub(crate) mod known_flags {
 
 /// A flag of the header: the statement may concern a temporary table.
 pub(crate) const THREAD_SPECIFIC: u16 = 4;
+/// A flag of the header: a statement's database need not exist, so `mysqlbinlog` prints no `use`.
+pub(crate) const SUPPRESS_USE: u16 = 0x8;
 /// A flag of the header: the event is not part of a file.
 pub(crate) const ARTIFICIAL: u16 = 0x20;
 /// A flag of the header: a reader that does not know the event may skip it.

@@ -231,7 +231,7 @@ fn of_tables(
 
 fn create_database(name: &str, collation: Option<&str>) -> Statement {
     let options = collation.map(|collation| format!(" COLLATE {collation}")).unwrap_or_default();
-    Statement::new(name, format!("CREATE DATABASE IF NOT EXISTS {}{options}", quoted(name)))
+    Statement::on_database(name, format!("CREATE DATABASE IF NOT EXISTS {}{options}", quoted(name)))
 }
 
 /// The statements for a change of a database, given its collation before and after, if it exists.
@@ -245,9 +245,9 @@ pub fn of_database(
         _ if before == after => return Vec::new(),
         (None, _) => create_database(name, after),
         (_, Some(collation)) => {
-            Statement::new(name, format!("ALTER DATABASE {} COLLATE {collation}", quoted(name)))
+            Statement::on_database(name, format!("ALTER DATABASE {} COLLATE {collation}", quoted(name)))
         }
-        (_, None) => Statement::new(name, format!("DROP DATABASE IF EXISTS {}", quoted(name))),
+        (_, None) => Statement::on_database(name, format!("DROP DATABASE IF EXISTS {}", quoted(name))),
     };
     for_all(way_backs, |_| vec![statement.clone()])
 }

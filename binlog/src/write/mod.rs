@@ -23,8 +23,8 @@ use crate::{
     Header,
     bytes::Write,
     format::{
-        ARTIFICIAL, CHECKSUM_BYTES, IGNORABLE, NO_FOREIGN_KEY_CHECKS, STATEMENT_END, TABLE_ID_BYTES, event,
-        status,
+        ARTIFICIAL, CHECKSUM_BYTES, IGNORABLE, NO_FOREIGN_KEY_CHECKS, STATEMENT_END, SUPPRESS_USE,
+        TABLE_ID_BYTES, event, status,
     },
     modes,
     table::collation_id,
@@ -68,12 +68,18 @@ pub struct Statement {
     pub collation: String,
     /// An offset from UTC, or an empty string.
     pub time_zone: String,
+    /// Whether it creates, alters or drops `database` itself.
+    pub is_on_database: bool,
 }
 
 impl Statement {
     /// A statement that depends on no setting.
     pub fn new(database: &str, text: String) -> Statement {
         Statement { database: database.into(), text, ..Statement::default() }
+    }
+
+    fn on_database(database: &str, text: String) -> Statement {
+        Statement { is_on_database: true, ..Statement::new(database, text) }
     }
 }
 
@@ -221,7 +227,10 @@ impl Events {
     /// Writes a statement as the transaction with this number.
     pub fn define(&mut self, number: u64, statement: &Statement) {
         self.gtid(number, true);
-        self.query(statement, self.audience.flags());
+        self.query(
+            statement,
+            self.audience.flags() | if statement.is_on_database { SUPPRESS_USE } else { 0 },
+        );
     }
 
     /// Writes, as the transaction with this number, an event that stops replicas because changes are missing.

@@ -121,7 +121,7 @@ impl Objects {
             let (text, time_zone) = event::portable_statement(program)
                 .unwrap_or_else(|| (programs::create_statement(program), String::new()));
             let (sql_mode, collation) = (program.sql_mode.clone(), program.collation.clone());
-            Statement { database: program.database.clone(), text, sql_mode, collation, time_zone }
+            Statement { sql_mode, collation, time_zone, ..Statement::new(&program.database, text) }
         });
         let views = new.shown_views().filter(|(_, view)| !self.views.contains(view)).map(|(name, view)| {
             if matches!(replica, Replica::Old(..)) && needs_other_database(view, catalog, replica) {

@@ -395,6 +395,12 @@ def test_readers_see_the_writes_of_every_protocol():
     text = client("mysqlbinlog", SQL[0], *options).stdout.decode(errors="replace")
     assert "###   @2='grpc'" in text and text.count("ALTER TABLE") == 1 and "#sql" not in text, text
 
+    here("CREATE DATABASE replayed")
+    until(lambda: b"`replayed`" in client("mysqlbinlog", SQL[0], *options).stdout)
+    text = client("mysqlbinlog", SQL[0], "--compression-algorithms=zstd", *options).stdout
+    assert b"CREATE DATABASE IF NOT EXISTS `replayed`" in text and b"use `replayed`" not in text, text
+    here("DROP DATABASE replayed")
+
     here("CREATE USER plain")
     assert raises(pymysql.MySQLError, lambda: read("plain")).args[0] == 1227
     command("binlog", "enable", "--keep", "1MiB")
