@@ -69,6 +69,9 @@ def subscribers():
     ]
     user("listener", "ALL ON redis.channels")
     sql("ALTER USER root@localhost IDENTIFIED BY 'secret'")
+    sentinel = redis.Redis(port=PORT + DISCOVERY, client_name="watcher", retry=None)
+    assert sentinel.execute_command("ROLE") == [b"sentinel", [b"mymaster"]]
+    assert Connection(DISCOVERY)("CLIENT LIST").startswith("-NOAUTH")
     result = []
     for login, reply in ("GET none", "-NOAUTH"), ("AUTH listener secret", "OK"):
         for lines, messages in kinds:

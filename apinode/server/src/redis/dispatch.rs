@@ -65,7 +65,7 @@ impl Session {
             self.answer_as_sentinel(&command)?;
             return Ok(None);
         }
-        if !command.spec.has(NO_AUTH) {
+        if !command.spec.has(NO_AUTH) && !self.greets_sentinel(&command) {
             self.user()?.permit(self.multi.as_ref().map_or(self.db, Multi::db), &command)?;
         }
         self.check_slot(&command)?;

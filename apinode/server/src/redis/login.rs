@@ -33,7 +33,14 @@ impl Session {
     pub async fn log_in_anonymously(&mut self) -> Result<(), Stop> {
         // Repeating `RESET` must not extend the time to log in.
         if self.user.take().is_some() || self.watchdog.is_none() {
-            self.close_after(sleep(LOGIN_TIME));
+            let client = self.client.clone();
+            self.close_after(async move {
+                sleep(LOGIN_TIME).await;
+                // A Sentinel's subscribers never log in.
+                while client.details().listening.local_count() > 0 {
+                    sleep(LOGIN_TIME).await;
+                }
+            });
         }
         (self.socket.share, self.client.details().account) = (None, None);
         match self.log_in(None).await {

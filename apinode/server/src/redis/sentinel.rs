@@ -54,7 +54,7 @@ pub(super) struct Listening {
 }
 
 impl Listening {
-    fn local_count(&self) -> usize {
+    pub fn local_count(&self) -> usize {
         self.local.iter().map(BTreeSet::len).sum()
     }
 
@@ -95,6 +95,14 @@ impl Discovery {
                 }
             }
         }
+    }
+
+    /// `ROLE`
+    pub fn role(&self) -> Reply {
+        Reply::Array(vec![
+            text("sentinel"),
+            Reply::Array(self.master_names.iter().map(|name| text(name)).collect()),
+        ])
     }
 
     /// `SENTINEL`
@@ -171,7 +179,17 @@ impl Session {
         }
     }
 
-    /// Answers such a command.
+    /// Whether clients send this command to a Sentinel before any login.
+    pub fn greets_sentinel(&self, command: &Command<'_>) -> bool {
+        const ON_ITSELF: [&str; 5] = ["getname", "id", "maint_notifications", "setinfo", "setname"];
+        self.topology.is_some()
+            && match command.spec.name {
+                "client" => ON_ITSELF.contains(&keyword(command.args[1]).as_str()),
+                name => name == "role",
+            }
+    }
+
+    /// Answers a command for which [`Session::is_for_sentinel`] holds.
     pub fn answer_as_sentinel(&mut self, command: &Command<'_>) -> Result<()> {
         let (name, names, out) = (command.spec.name, &command.args[1..], &mut self.output);
         let listening = &mut self.client.details().listening;

@@ -45,7 +45,9 @@ pub(in crate::redis) fn client_name(name: &[u8]) -> Result<String> {
 
 impl Session {
     pub(super) async fn client_command(&mut self, command: &Command<'_>) -> Result<(), Stop> {
-        self.user()?;
+        if !self.greets_sentinel(command) {
+            self.user()?;
+        }
         match &command.args[1..] {
             [name, switch, options @ ..] if keyword(name) == "tracking" => {
                 Box::pin(self.set_tracking(switch, options)).await

@@ -39,6 +39,7 @@ impl Session {
                 )
                 .into());
             }
+            ("role", Some(discovery)) => self.output.reply(&discovery.role()),
             ("cluster", Some(discovery)) => discovery.cluster(command, &mut self.output)?,
             ("asking" | "readonly" | "readwrite", Some(_)) => self.output.ok(),
             ("info", Some(_)) => {
