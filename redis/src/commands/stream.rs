@@ -15,8 +15,9 @@ use crate::{
     },
 };
 
-/// Approximate trimming removes multiples of this many entries, like Redis with its default node size.
+/// The limits of a node in Redis, by default. Approximate trimming removes whole nodes.
 pub(super) const NODE_ENTRIES: u64 = 100;
+const NODE_BYTES: usize = 4096;
 const DEFAULT_TRIM_LIMIT: u64 = 100 * NODE_ENTRIES;
 
 #[derive(Clone, Copy)]
@@ -87,8 +88,8 @@ impl Options {
         Err(Fault::reply(format!("ERR syntax error, {problem}")))
     }
 
-    /// Returns the number of removed entries.
-    fn trim(&self, stream: &mut Stream<'_, '_>) -> Result<u64> {
+    /// Returns the number of removed entries. XADD passes its fields, whose size spares it a read of the oldest entries.
+    fn trim(&self, stream: &mut Stream<'_, '_>, added: Option<&[&[u8]]>) -> Result<u64> {
         let mut count = match self.threshold {
             None => 0,
             Some(Threshold::Length(length)) => stream.len().saturating_sub(length),
@@ -98,13 +99,27 @@ impl Options {
             count = count.min(
                 Some(self.limit.unwrap_or(DEFAULT_TRIM_LIMIT)).filter(|&limit| limit > 0).unwrap_or(u64::MAX),
             );
-            if count < stream.len() {
+            if (1..stream.len()).contains(&count) {
+                let mut node = added.map_or(NODE_ENTRIES, node_entries);
+                if added.is_none() {
+                    stream.each(count - 1..count, false, |_, stored| {
+                        parse_fields(stored).map(|words| node = node_entries(&words))
+                    })?;
+                }
                 let removed = stream.state().entries_added.saturating_sub(stream.len());
-                count = count.saturating_sub((removed % NODE_ENTRIES + count) % NODE_ENTRIES);
+                count = count.saturating_sub((removed % node + count) % node);
             }
         }
         stream.trim(count).map(|()| count)
     }
+}
+
+/// About how many entries like this one fill a node, which stores the names of their fields only once.
+fn node_entries(words: &[&[u8]]) -> u64 {
+    const ENTRY_OVERHEAD: usize = 8;
+    const VALUE_OVERHEAD: usize = 2;
+    let values: usize = words.iter().skip(1).step_by(2).map(|value| value.len() + VALUE_OVERHEAD).sum();
+    ((NODE_BYTES / (values + ENTRY_OVERHEAD)) as u64).clamp(1, NODE_ENTRIES)
 }
 
 /// The ID argument of XADD.
@@ -161,7 +176,7 @@ pub(crate) fn xadd(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> R
     let id = id.resolve(stream.state().last_id, stream.now())?;
     stream.append(id, words)?;
     id.write(out);
-    if options.trim(&mut stream)? > 0 {
+    if options.trim(&mut stream, Some(words))? > 0 {
         value.notify(Event::Xtrim);
     }
     Ok(())
@@ -170,7 +185,7 @@ pub(crate) fn xadd(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> R
 pub(crate) fn xtrim(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
     let options = Options::parse(&mut &args[2..], false)?;
     options.check(false)?;
-    out.count(options.trim(&mut value.stream()?)?);
+    out.count(options.trim(&mut value.stream()?, None)?);
     Ok(())
 }
 

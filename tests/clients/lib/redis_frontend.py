@@ -32,6 +32,12 @@ def test_a_client_may_write_everything_before_it_reads():
     assert all(first.read() == text for _ in range(60))
 
 
+def test_approximate_trimming_keeps_few_large_entries():
+    for _ in range(120):
+        first("XADD capped MAXLEN ~ 5 * text", "x" * 20_000)
+    assert (first("XLEN capped"), first("XTRIM capped MAXLEN ~ 2")) == (5, 3)
+
+
 def test_connection_state():
     client = Connection()
     assert client("HELLO 4").startswith("-NOPROTO") and client("HELLO 3 SETNAME me")["proto"] == 3
