@@ -3,6 +3,7 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -286,14 +287,18 @@ pub fn open_transactions(client: &Local<Client, ClientOwner>) -> BTreeMap<Transa
     origins.filter_map(|(transaction, origin)| Some((transaction, holder(origin)?))).collect()
 }
 
-/// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Client::cancel_commit`].
+/// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Client::cancel_commits`].
 #[doc(hidden)]
 pub fn cancel_commits(client: &Local<Client, ClientOwner>, is_chosen: impl Fn(&dyn Holder) -> bool) {
+    cancel_requests(client, |reply| reply.handed_out.holder.as_deref().is_some_and(&is_chosen));
+}
+
+pub(crate) fn cancel_requests(client: &Local<Client, ClientOwner>, is_chosen: impl Fn(&mut Reply) -> bool) {
     let waiting = client.owner().waiting.clone();
-    let chosen =
-        |(token, reply): (&u64, &Reply)| is_chosen(reply.handed_out.holder.as_deref()?).then_some(*token);
-    let tokens: Vec<u64> = waiting.borrow().iter().filter_map(chosen).collect();
-    for token in tokens {
-        client.step_after(|client| client.cancel_commit(token), Input::Timer);
-    }
+    let tokens: BTreeSet<u64> = waiting
+        .borrow_mut()
+        .iter_mut()
+        .filter_map(|(token, reply)| is_chosen(reply).then_some(*token))
+        .collect();
+    client.step_after(|client| client.cancel_commits(&tokens), Input::Timer);
 }

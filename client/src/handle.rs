@@ -62,6 +62,8 @@ pub struct Reply {
     pub(crate) handed_out: HandedOut,
     pub(crate) policy: Policy,
     deferred: Option<Arc<Deferred>>,
+    /// See [`Handle::cancelling`].
+    is_cancellable: bool,
     /// What the request takes until it is answered.
     _places: Places,
 }
@@ -78,6 +80,11 @@ impl Deferred {
 }
 
 impl Reply {
+    /// Whether the request is to be cancelled, because nobody waits for it any more. That is reported once.
+    pub(crate) fn take_cancellation(&mut self) -> bool {
+        self.answer.is_closed() && std::mem::take(&mut self.is_cancellable)
+    }
+
     /// Answers. Its results count as handed out until the frontend has written them, or is found to be gone.
     pub fn send(self, answer: Answer) {
         self.send_dependent(answer, Dependency::default());
@@ -121,6 +128,7 @@ pub struct Handle {
     pub(crate) learned: Arc<Learned>,
     durability: Option<Durability>,
     deferred: Option<Arc<Deferred>>,
+    cancels: bool,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle has it.
     _snapshot: Option<Arc<Transaction>>,
@@ -147,6 +155,7 @@ impl Handle {
                 learned,
                 durability: None,
                 deferred: None,
+                cancels: false,
                 scope: None,
                 _snapshot: None,
             },
@@ -217,6 +226,13 @@ impl Handle {
     #[must_use]
     pub fn with_durability(&self, durability: Option<Durability>) -> Handle {
         Handle { durability, ..self.clone() }
+    }
+
+    /// A handle whose writes are refused if their answers are dropped before they have begun to commit. Other handles let them finish.
+    /// It must be used on its client's thread.
+    #[must_use]
+    pub fn cancelling(&self) -> Handle {
+        Handle { cancels: true, ..self.clone() }
     }
 
     /// The durability of its requests, unless they or their tables choose one.
@@ -413,7 +429,11 @@ impl Handle {
         let (answer, receiver) = oneshot::channel();
         let (handed_out, deferred) = (self.handed_out.clone(), self.deferred.clone());
         let policy = Policy { durability: self.durability, is_deferred: deferred.is_some() };
-        (Reply { answer, handed_out, policy, deferred, _places: places }, Pending(receiver))
+        let is_cancellable = self.cancels;
+        (
+            Reply { answer, handed_out, policy, deferred, is_cancellable, _places: places },
+            Pending { receiver, is_cancellable },
+        )
     }
 
     /// Hands a request over and waits for its answer. For those who have done with its results at once.
@@ -494,7 +514,20 @@ impl Drop for Transaction {
 
 /// An answer that is awaited.
 #[derive(Debug)]
-pub struct Pending(oneshot::Receiver<(Answer, Held)>);
+pub struct Pending {
+    receiver: oneshot::Receiver<(Answer, Held)>,
+    /// Whether dropping it cancels the request.
+    is_cancellable: bool,
+}
+
+impl Drop for Pending {
+    #[inline]
+    fn drop(&mut self) {
+        if self.is_cancellable {
+            Submitter::note_cancellation();
+        }
+    }
+}
 
 impl Pending {
     /// The answer; [`ErrorCode::Stopping`] if the client has gone.
@@ -511,7 +544,9 @@ impl Pending {
     #[doc(hidden)]
     #[inline]
     pub fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<(Answer, Option<Held>)> {
-        Pin::new(&mut self.0).poll(context).map(|delivered| match delivered {
+        let delivered = Pin::new(&mut self.receiver).poll(context);
+        self.is_cancellable &= delivered.is_pending();
+        delivered.map(|delivered| match delivered {
             Ok((answer, held)) => (answer, Some(held)),
             Err(_) => (Answer::Failed(stopping()), None),
         })

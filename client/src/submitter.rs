@@ -8,7 +8,10 @@ use std::{
     sync::{Arc, Weak, atomic::AtomicU64},
 };
 
-use tokio::sync::mpsc;
+use tokio::{
+    select,
+    sync::{Notify, mpsc},
+};
 use twofold_cluster_client::{
     client::{Client, Input},
     request::Request,
@@ -16,7 +19,7 @@ use twofold_cluster_client::{
 use twofold_runtime::{Local, panics};
 
 use crate::{
-    connect::ClientOwner,
+    connect::{ClientOwner, cancel_requests},
     handle::{Handle, Holder, Reply, Submission},
 };
 
@@ -61,6 +64,8 @@ pub(crate) struct Submitter {
     begun: Begun,
     begun_max: Cell<usize>,
     token: Cell<u64>,
+    /// Signals that the answer of a [cancellable](Handle::cancelling) request has been dropped.
+    cancellations: Notify,
 }
 
 impl Submitter {
@@ -72,8 +77,15 @@ impl Submitter {
         begun: Begun,
     ) -> Rc<Self> {
         let (transactions, begun_max) = (handle.transactions.clone(), Cell::new(BEGUN_MIN));
-        let submitter =
-            Rc::new(Submitter { client, transactions, waiting, begun, begun_max, token: Cell::new(0) });
+        let submitter = Rc::new(Submitter {
+            client,
+            transactions,
+            waiting,
+            begun,
+            begun_max,
+            token: Cell::new(0),
+            cancellations: Notify::new(),
+        });
         OWN.set(Rc::downgrade(&submitter));
         submitter
     }
@@ -87,11 +99,31 @@ impl Submitter {
 
     /// Empties the channel until all handles are gone.
     pub async fn serve(self: Rc<Self>, mut submissions: mpsc::Receiver<Submission>) {
-        while let Some(submission) = submissions.recv().await {
+        loop {
+            let submission = select! {
+                submission = submissions.recv() => submission,
+                () = self.cancellations.notified() => {
+                    cancel_requests(&self.client, Reply::take_cancellation);
+                    continue;
+                }
+            };
             match submission {
-                Submission::Request(request, reply) => self.submit(request, reply),
-                Submission::Abandon(handle) => self.client.step(Input::Abandon { handle }),
+                Some(Submission::Request(request, mut reply)) => {
+                    if !reply.take_cancellation() {
+                        self.submit(request, reply);
+                    }
+                }
+                Some(Submission::Abandon(handle)) => self.client.step(Input::Abandon { handle }),
+                None => return,
             }
+        }
+    }
+
+    /// Has the thread's client look for cancelled requests.
+    #[cold]
+    pub fn note_cancellation() {
+        if let Ok(Some(own)) = OWN.try_with(|own| own.borrow().upgrade()) {
+            own.cancellations.notify_one();
         }
     }
 

@@ -326,7 +326,7 @@ impl Twofold {
                     (assembled.shapes, results, held)
                 }
                 None if assembled.shapes.is_empty() => Default::default(),
-                None => batch.handle.execute_assembled(assembled, options, Ok(admitted)).await,
+                None => batch.handle.cancelling().execute_assembled(assembled, options, Ok(admitted)).await,
             };
             let mut sent = 0..;
             let position =

@@ -132,6 +132,8 @@ pub(super) fn open(
             biased;
             error = known.watch.ended() => Err(error),
             () = place.presence.ended() => Err(Error::new(ErrorCode::TransactionFailed, "the session was killed")),
+            // To the requests' stream, a cancellation looks like a normal end.
+            () = sender.closed() => Ok(()),
             ended = live => ended,
         };
         drop(place);
@@ -195,7 +197,6 @@ async fn serve(
                 // The call was cancelled, or its connection broke.
                 Err(_) => return,
             },
-            () = responses.closed() => return,
         };
         if let Some((response, held)) = response
             && responses.send((Ok(response), held)).await.is_err()

@@ -1,6 +1,8 @@
 //! Finds the request or the handle behind each open transaction, so that a lock can be traced to a connection, and a
 //! connection's commit cancelled.
 
+use std::collections::BTreeSet;
+
 use twofold_proto::{ids::TransactionId, message::COMMIT};
 
 use super::{
@@ -33,10 +35,10 @@ impl Client {
         })
     }
 
-    /// Refuses what the request with this token would commit, unless it is too late for that. The request is answered either way.
+    /// Refuses what the requests with these tokens would commit, unless it is too late for that. They are answered either way.
     /// It takes effect at the next [`Input::Timer`](super::Input::Timer).
     #[doc(hidden)]
-    pub fn cancel_commit(&mut self, request: u64) {
+    pub fn cancel_commits(&mut self, requests: &BTreeSet<u64>) {
         let commits = |call: &Call| match call.work {
             // A job commits its own transaction without asking the frontend again.
             Work::Statement(statement) => {
@@ -45,7 +47,7 @@ impl Client {
             }
             _ => true,
         };
-        let calls = self.locking_calls().filter(|(_, call, token)| *token == request && commits(call));
+        let calls = self.locking_calls().filter(|(_, call, token)| requests.contains(token) && commits(call));
         for slot in calls.map(|(slot, ..)| slot).collect::<Vec<_>>() {
             let call = self.calls.get_mut(slot);
             (call.deadline, call.is_extensible) = (self.now, false);

@@ -52,7 +52,7 @@ struct ThreadHost {
 
 /// A host whose requests go through `handle`.
 pub(super) fn new(server: Arc<Server>, handle: Handle) -> Rc<dyn runner::Host> {
-    Rc::new(ThreadHost { server, handle: Rc::new(handle), requests: Requests::default() })
+    Rc::new(ThreadHost { server, handle: Rc::new(handle.cancelling()), requests: Requests::default() })
 }
 
 impl fmt::Debug for ThreadHost {
