@@ -322,6 +322,8 @@ codes! {
     PACKET_TOO_LARGE = 1153, "08S01";
     /// A packet arrived out of order.
     PACKETS_OUT_OF_ORDER = 1156, "08S01";
+    /// A frame of the compressed protocol is damaged.
+    DAMAGED_FRAME = 1157, "08S01";
     /// A TEXT or BLOB column is in a key without a prefix length.
     BLOB_KEY = 1170, "42000";
     /// A key prefix is on a column that is not a string, or is longer than the column.
@@ -615,6 +617,10 @@ codes! {
     CANNOT_CONVERT_STRING = 3854, "HY000";
     /// A recursive query has exceeded `cte_max_recursion_depth`.
     RECURSION_TOO_DEEP = 3636, "HY000";
+    /// A SET_VAR hint names a variable that it cannot set.
+    NOT_HINTABLE = 3637, "HY000";
+    /// Two SET_VAR hints name the same variable.
+    DUPLICATE_HINT = 3126, "HY000";
     /// The statement is nested too deeply.
     STACK_OVERRUN = 1436, "HY000";
     /// A user or host name is too long.

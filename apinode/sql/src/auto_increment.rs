@@ -149,6 +149,11 @@ impl StatementIds {
         self.ids.start.checked_add(skipped).filter(|id| *id < self.ids.end)
     }
 
+    /// The id after those that it has reserved.
+    pub(crate) fn end(&self) -> u64 {
+        self.ids.end
+    }
+
     /// How many consecutive ids to reserve, including those that belong to other sites.
     pub fn wanted(&self) -> u64 {
         self.rows_wanted() * self.series.map_or(1, |(step, _)| step)

@@ -95,6 +95,10 @@ pub enum View {
     ColumnsPriv,
     /// `mysql.tables_priv`. The rows come from [`privileges`].
     TablesPriv,
+    /// `mysql.role_edges`. The rows come from the accounts.
+    RoleEdges,
+    /// `mysql.default_roles`. Likewise.
+    DefaultRoles,
     /// Privileges on columns: there are none.
     ColumnPrivileges,
     /// Histograms: there are none.

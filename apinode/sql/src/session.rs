@@ -1,6 +1,7 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
 pub(crate) mod globals;
+pub(crate) mod hints;
 mod locale;
 mod registry;
 pub(crate) mod variables;
@@ -298,6 +299,8 @@ pub struct Session {
     has_followed_profile: bool,
     /// `time_zone`, whose text is in `variables`.
     time_zone: TimeZone,
+    /// `insert_id`: the first ID that the next INSERT generates.
+    pub(crate) forced_id: Option<u64>,
     /// `timestamp`, in microseconds since 1970.
     fixed_time: Option<i64>,
     /// `lc_time_names`, unless it is the default.
@@ -358,6 +361,7 @@ impl Session {
             has_followed_profile: false,
             time_zone: TimeZone::default(),
             fixed_time: None,
+            forced_id: None,
             locale: None,
             is_released: false,
             variables: BTreeMap::new(),

@@ -11,6 +11,7 @@ pub mod declaration;
 pub mod evaluate;
 pub mod function;
 pub mod json;
+mod long_list;
 #[doc(hidden)]
 pub mod named_function;
 mod numeric;
@@ -268,6 +269,7 @@ pub struct Context<'a> {
     kept: Kept,
     /// The regular expression that was asked for last.
     pattern: RefCell<Option<Pattern>>,
+    long_lists: long_list::LongLists,
 }
 
 impl<'a> Context<'a> {
@@ -303,6 +305,7 @@ impl<'a> Context<'a> {
             work: Cell::default(),
             kept,
             pattern: RefCell::default(),
+            long_lists: Default::default(),
         }
     }
 

@@ -110,7 +110,9 @@ impl Context<'_> {
             .size_limit(size)
             .dfa_size_limit(PATTERN_BYTES_MAX)
             .build();
-        match compiled.map(Regex::Linear) {
+        let begins_line = (flags.multi_line && pattern.starts_with('^') || pattern.starts_with("(?m)^"))
+            && !pattern.contains('|');
+        match compiled.map(|regex| Regex::Linear(regex, begins_line)) {
             Ok(regex) => {
                 Ok(search(&known.insert(Pattern { source: pattern.to_owned(), regex, flags, size }).regex))
             }
@@ -157,6 +159,12 @@ fn translate(pattern: &str, flags: Flags, looks_ahead: bool) -> Result<(String, 
     // With the flag R, `$` does not match within CRLF.
     let line_break =
         if flags.unix_lines { r"\n" } else { r"(?:(?mR:$)(?:\r\n|[\n\r])|[\x0b\x0c\x{85}\p{Zl}\p{Zp}])" };
+    let end_of_text = |rest: &str| match looks_ahead {
+        true => format!(r"(?:$|(?={line_break}\z))"),
+        false => format!(r"(?:$|(?<{END_GROUP}{}>){line_break}\z)", rest.len()),
+    };
+    // A group can change the flags.
+    let excludes_line_breaks = !flags.dot_matches_all && !flags.unix_lines && !pattern.contains("(?");
     let (mut translated, mut rest, mut brackets) = (String::new(), pattern, 0usize);
     while let Some(next) = rest.chars().next() {
         let refused =
@@ -178,7 +186,12 @@ fn translate(pattern: &str, flags: Flags, looks_ahead: bool) -> Result<(String, 
             [b'\\', b'<' | b'>' | b'K', ..] => (2, &rest[1..2]),
             [b'\\', b'h', ..] => (2, r"[\p{Zs}\t]"),
             [b'\\', b'v', ..] => (2, r"[\n-\r\x{85}\p{Zl}\p{Zp}]"),
+            [b'\\', b'Z', ..] if brackets == 0 && !flags.multi_line => {
+                backtracks |= !is_end_of_match(&rest[2..]);
+                (2, &*end_of_text(rest))
+            }
             [b'\\', ..0x80, ..] => (2, &rest[..2]),
+            [b'.', ..] if brackets == 0 && excludes_line_breaks => (1, r"[^\n-\r\x{85}\p{Zl}\p{Zp}]"),
             [b'[', after @ ..] => {
                 brackets += 1;
                 // A bracket at the start of a class is a member of it.
@@ -193,13 +206,7 @@ fn translate(pattern: &str, flags: Flags, looks_ahead: bool) -> Result<(String, 
             // ICU's `$` also matches before a final line break.
             [b'$', ..] if brackets == 0 && !flags.multi_line => {
                 backtracks |= !is_end_of_match(&rest[1..]);
-                (
-                    1,
-                    &*match looks_ahead {
-                        true => format!(r"(?:$|(?={line_break}\z))"),
-                        false => format!(r"(?:$|(?<{END_GROUP}{}>){line_break}\z)", rest.len()),
-                    },
-                )
+                (1, &*end_of_text(rest))
             }
             _ => (next.len_utf8(), &rest[..next.len_utf8()]),
         };

@@ -1,12 +1,12 @@
 //! The truth of a condition, computed without building a value for it.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, sync::Arc};
 
 use super::{
     Binary, Context, Unary,
     compare::{compare, to_float},
     evaluate::{holds, is_numeric_between},
-    pattern,
+    long_list, pattern,
     tree::Expr,
 };
 use crate::{error::SqlError, value::Datum};
@@ -102,9 +102,14 @@ fn logic(list: &[Expr], row: &[Datum], context: &Context<'_>, until: bool) -> Tr
     Ok((!unknown).then_some(!until))
 }
 
-fn in_list(of: &Datum, list: &[Expr], row: &[Datum], context: &Context<'_>) -> Truth {
+fn in_list(of: &Datum, list: &Arc<Vec<Expr>>, row: &[Datum], context: &Context<'_>) -> Truth {
+    if list.len() >= long_list::LENGTH_MIN
+        && let Some(truth) = context.long_lists.look_up(of, list, context)
+    {
+        return Ok(truth);
+    }
     let (mut unknown, mut computed) = (of.is_null(), Datum::Null);
-    for item in list {
+    for item in list.iter() {
         match compare(of, item.borrow_beside(of, row, context, &mut computed)?, context)? {
             Some(Ordering::Equal) => return Ok(Some(true)),
             Some(_) => {}

@@ -13,7 +13,8 @@ fn is_end_group(name: Option<&str>) -> bool {
 
 #[derive(Debug)]
 pub(super) enum Regex {
-    Linear(regex::Regex),
+    /// The flag says that every match begins a line. As in ICU, no line begins after a final line break.
+    Linear(regex::Regex, bool),
     /// For lookaround, back references, atomic groups and possessive quantifiers.
     Backtracking(Box<fancy_regex::Regex>),
 }
@@ -39,7 +40,8 @@ pub(super) fn too_much_backtracking() -> SqlError {
 impl Regex {
     pub fn is_match(&self, text: &str) -> Result<bool, SqlError> {
         match self {
-            Regex::Linear(regex) => Ok(regex.is_match(text)),
+            Regex::Linear(regex, false) => Ok(regex.is_match(text)),
+            Regex::Linear(..) => Ok(self.captures_at(text, 0)?.is_some()),
             Regex::Backtracking(regex) => regex.is_match(text).map_err(|_| too_much_backtracking()),
         }
     }
@@ -47,16 +49,21 @@ impl Regex {
     /// The first match from an offset on.
     pub fn captures_at(&self, text: &str, from: usize) -> Result<Option<Captures>, SqlError> {
         Ok(match self {
-            Regex::Linear(regex) => regex.captures_at(text, from).map(|all| {
-                let groups = |ends: bool| {
-                    let named = all.iter().zip(regex.capture_names());
-                    named.filter(move |(_, name)| is_end_group(*name) == ends).map(|(group, _)| group)
-                };
-                let end = groups(true).flatten().next().map_or(text.len(), |group| group.start());
-                Captures(
-                    groups(false).map(|group| Some(group?.start().min(end)..group?.end().min(end))).collect(),
-                )
-            }),
+            Regex::Linear(regex, begins_line) => regex
+                .captures_at(text, from)
+                .filter(|all| !begins_line || all.get_match().start() < text.len().max(1))
+                .map(|all| {
+                    let groups = |ends: bool| {
+                        let named = all.iter().zip(regex.capture_names());
+                        named.filter(move |(_, name)| is_end_group(*name) == ends).map(|(group, _)| group)
+                    };
+                    let end = groups(true).flatten().next().map_or(text.len(), |group| group.start());
+                    Captures(
+                        groups(false)
+                            .map(|group| Some(group?.start().min(end)..group?.end().min(end)))
+                            .collect(),
+                    )
+                }),
             Regex::Backtracking(regex) => {
                 let found = regex.captures_from_pos(text, from).map_err(|_| too_much_backtracking())?;
                 found.map(|all| Captures(all.iter().map(|group| Some(group?.range())).collect()))
@@ -67,7 +74,7 @@ impl Regex {
     /// The number of the group with this name.
     pub fn group_named(&self, name: &str) -> Option<usize> {
         match self {
-            Regex::Linear(regex) => {
+            Regex::Linear(regex, _) => {
                 regex.capture_names().filter(|own| !is_end_group(*own)).position(|own| own == Some(name))
             }
             Regex::Backtracking(regex) => regex.capture_names().position(|own| own == Some(name)),
@@ -76,6 +83,6 @@ impl Regex {
 
     /// The searches that one call may make. Each can use the whole limit on backtracking.
     pub fn searches_max(&self) -> usize {
-        if matches!(self, Regex::Linear(_)) { usize::MAX } else { 1024 }
+        if matches!(self, Regex::Linear(..)) { usize::MAX } else { 1024 }
     }
 }

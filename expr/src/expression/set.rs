@@ -192,6 +192,14 @@ impl Set {
         &self.values
     }
 
+    /// Like IN, where `Some(None)` is NULL; `None` if the value would have to be compared with each one.
+    pub(super) fn contains(&self, value: &Datum) -> Option<Option<bool>> {
+        let Some(domain) = Domain::of(value, self.collation) else { return Some(None) };
+        (self.domain == Some(domain) && !self.is_mixed && !self.is_reduced).then_some(())?;
+        let is_found = self.keys.find(&[value.folded_by(self.collation)]).is_some();
+        Some((is_found || !self.has_null).then_some(is_found))
+    }
+
     /// Whether it compares so with any, or with all; NULL if that is not known.
     ///
     /// # Errors

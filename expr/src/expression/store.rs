@@ -77,8 +77,11 @@ pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>)
             cast(datum.clone(), sql_type, context)
         }
         _ => {
-            let value = stored_value(datum, &column, sql_type, 1, context)?;
-            Ok(Datum::from_column(value.borrowed(), column.column_type, sql_type))
+            let ignored =
+                context.ignore.replace(context.ignore.get() || !context.sql_mode.has(SqlMode::STRICT));
+            let value = stored_value(datum, &column, sql_type, 1, context);
+            context.ignore.set(ignored);
+            Ok(Datum::from_column(value?.borrowed(), column.column_type, sql_type))
         }
     }
 }
@@ -468,8 +471,12 @@ impl Target<'_> {
         let invalid = |cause: &dyn std::fmt::Display| {
             self.error(codes::INVALID_JSON, &format!("Invalid JSON text: {cause}"))
         };
+        if !datum.is_string() {
+            return Err(invalid(&"not a JSON text, may need CAST"));
+        }
         let text = String::from_utf8(datum.clone().into_bytes()).map_err(|error| invalid(&error))?;
         serde_json::from_str::<IgnoredAny>(&text).map_err(|error| invalid(&error))?;
+        super::json::check_depth(&text)?;
         self.fitted(text.into())
     }
 

@@ -6,7 +6,7 @@
 
 use twofold_proto::stored_program::ProgramKey;
 
-use super::{Context, Function, function::Call, tree::Expr, user_lock};
+use super::{Context, Function, function::Call, tree::Expr};
 use crate::{
     error::{SqlError, codes},
     program::call_codec,
@@ -102,9 +102,9 @@ impl Calls {
 }
 
 impl Context<'_> {
-    /// Whether evaluation may be passing again through what preceded a call that it had to wait for.
-    pub(super) fn is_repeating(&self) -> bool {
-        self.user_locks.is_some_and(user_lock::Calls::has_answers)
+    /// Whether evaluation may be passing again through this position of the text, which preceded a call that it had to wait for.
+    pub(super) fn is_repeating(&self, position: u64) -> bool {
+        self.user_locks.is_some_and(|calls| calls.has_answers_after(position))
             || self.stored_calls.borrow().as_ref().is_some_and(|calls| calls.used < calls.results.len())
     }
 }

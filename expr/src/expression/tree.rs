@@ -1,6 +1,6 @@
 //! The tree of an expression, and the walks over it.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use twofold_proto::collation::Collator;
 
@@ -44,8 +44,8 @@ pub enum Expr {
     All(Vec<Expr>),
     /// `OR` of all.
     Any(Vec<Expr>),
-    /// `IN` a list.
-    In(Box<Expr>, Vec<Expr>),
+    /// `IN` a list. A context recognizes a long list by its address.
+    In(Box<Expr>, Arc<Vec<Expr>>),
     /// `BETWEEN` two.
     Between(Box<Expr>, Box<(Expr, Expr)>),
     /// `LIKE` a pattern, with a character that escapes.
@@ -176,7 +176,9 @@ impl Expr {
             Expr::Named(function, arguments) => Expr::Named(function, list(arguments, replace)?),
             Expr::Awaited(call, arguments) => Expr::Awaited(call, list(arguments, replace)?),
             Expr::Declared(inner, declaration) => Expr::Declared(Box::new(replace(*inner)?), declaration),
-            Expr::In(of, parts) => Expr::In(Box::new(replace(*of)?), list(parts, replace)?),
+            Expr::In(of, parts) => {
+                Expr::In(Box::new(replace(*of)?), list(Arc::unwrap_or_clone(parts), replace)?.into())
+            }
             Expr::Between(of, bounds) => {
                 let bounds = Box::new((replace(bounds.0)?, replace(bounds.1)?));
                 Expr::Between(Box::new(replace(*of)?), bounds)

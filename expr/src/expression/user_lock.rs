@@ -57,8 +57,9 @@ impl Calls {
         self.pending.borrow().as_ref().map(|(_, request)| request.clone())
     }
 
-    pub(super) fn has_answers(&self) -> bool {
-        !self.answers.borrow().is_empty()
+    /// Whether a call after this position has been answered.
+    pub(super) fn has_answers_after(&self, position: u64) -> bool {
+        self.answers.borrow().range(position..).next().is_some()
     }
 
     /// Stores the result of the pending request.

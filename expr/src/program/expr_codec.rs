@@ -373,7 +373,7 @@ pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr
         }
         ALL => Expr::All(read_list(reader, child)?),
         ANY => Expr::Any(read_list(reader, child)?),
-        IN => Expr::In(boxed(reader)?, read_list(reader, child)?),
+        IN => Expr::In(boxed(reader)?, read_list(reader, child)?.into()),
         BETWEEN => Expr::Between(boxed(reader)?, Box::new((child(reader)?, child(reader)?))),
         LIKE => Expr::Like(boxed(reader)?, boxed(reader)?, read_option(reader, escape)?),
         CASE => Expr::Case(

@@ -12,13 +12,13 @@ use twofold_proto::{
 
 use super::{
     check::require,
-    cost::{DEPTH_MAX, is_pushable_within},
+    cost::{DEPTH_MAX, is_pushable_within, longest_string},
     expr_codec::{put_expr, read_nested},
     source::Source,
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Function, Unary, json::normal_column, tree::Expr},
+    expression::{Context, Function, Unary, function::Size, json::normal_column, tree::Expr},
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
@@ -26,6 +26,9 @@ use crate::{
 
 /// Levels of a condition from cluster version 15 on: the longest chain of operators in SQL, and conversions below it.
 const LEVELS_MAX: usize = 256 + DEPTH_MAX;
+
+/// The product of the bytes of a string and of another that is searched for in it, unless that is a constant.
+const SEARCH_MAX: u64 = 1 << 26;
 
 /// The first of the columns that [`without_null_tests`] adds. No table has as many.
 const NULL_TESTS: usize = 1 << 16;
@@ -47,7 +50,7 @@ impl RowCheck {
     pub(crate) fn encode_shallow(condition: &Expr) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);
-        (is_bounded(condition, DEPTH_MAX)
+        (is_bounded(condition, DEPTH_MAX, ClusterVersion::V14)
             && read_nested(&mut Reader::new(&bytes, "check"), DEPTH_MAX).is_ok())
         .then_some(bytes)
     }
@@ -64,7 +67,8 @@ impl RowCheck {
         }
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);
-        let is_bounded = is_bounded(&without_null_tests(condition.clone(), &mut Vec::new()), LEVELS_MAX);
+        let is_bounded =
+            is_bounded(&without_null_tests(condition.clone(), &mut Vec::new()), LEVELS_MAX, version);
         (is_bounded && read_nested(&mut Reader::new(&bytes, "check"), LEVELS_MAX).is_ok()).then_some(bytes)
     }
 
@@ -87,7 +91,7 @@ impl RowCheck {
         condition.each_column(&mut |column| has_far_column |= column >= NULL_TESTS);
         let condition = without_null_tests(condition, &mut null_tested);
         require(
-            !has_far_column && is_bounded(&condition, LEVELS_MAX),
+            !has_far_column && is_bounded(&condition, LEVELS_MAX, ClusterVersion::NEWEST),
             "check: the condition cannot run on a data node",
         )?;
         let columns = columns_of(&condition);
@@ -182,6 +186,14 @@ fn in_zone(condition: Expr, zone: &TimeZone) -> Expr {
     }
 }
 
+/// Whether a call searches a string for another, and their types keep that within [`SEARCH_MAX`].
+fn is_short_search(function: Function, arguments: &[Expr]) -> bool {
+    let lengths = arguments.iter().take(2).map(|string| longest_string([string.bound_type()]) as u64);
+    matches!(function.pushdown(), Some((Size::Search(_), _)))
+        && function.takes(arguments.len())
+        && lengths.fold(1, u64::saturating_mul) <= SEARCH_MAX
+}
+
 pub(super) fn columns_of(expr: &Expr) -> Vec<(u16, SqlType)> {
     fn collect(expr: &Expr, columns: &mut Vec<(u16, SqlType)>) {
         if let Expr::Column(column @ ..NULL_TESTS, sql_type) = *expr
@@ -211,9 +223,14 @@ fn without_null_tests(condition: Expr, tested: &mut Vec<u16>) -> Expr {
 }
 
 /// Unlike a scan program, a condition may match a constant regular expression. That takes time linear in the text.
-fn is_bounded(condition: &Expr, levels: usize) -> bool {
-    fn without_patterns(expr: Expr) -> Result<Expr, SqlError> {
-        Ok(match expr.map_children(&mut without_patterns)? {
+fn is_bounded(condition: &Expr, levels: usize, version: ClusterVersion) -> bool {
+    fn without_patterns(expr: Expr, version: ClusterVersion) -> Result<Expr, SqlError> {
+        Ok(match expr.map_children(&mut |child| without_patterns(child, version))? {
+            Expr::Call(function, arguments)
+                if version >= ClusterVersion::V25 && is_short_search(function, &arguments) =>
+            {
+                Expr::All(arguments)
+            }
             Expr::Call(Function::Regexp, arguments)
                 if Function::Regexp.takes(arguments.len())
                     && arguments[1..].iter().all(Expr::is_constant) =>
@@ -223,6 +240,6 @@ fn is_bounded(condition: &Expr, levels: usize) -> bool {
             other => other,
         })
     }
-    without_patterns(condition.clone())
+    without_patterns(condition.clone(), version)
         .is_ok_and(|rest| is_pushable_within(&rest, ClusterVersion::NEWEST, levels))
 }

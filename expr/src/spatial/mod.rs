@@ -152,7 +152,7 @@ fn swap_axes(geometry: &mut Geometry) {
 }
 
 fn check_degrees(Coord { x, y }: Coord, function: &str) -> Result<(), SqlError> {
-    let (code, text) = if x <= -180.0 || x > 180.0 {
+    let (code, text) = if x.abs() > 180.0 {
         (
             codes::LONGITUDE_RANGE,
             format!(

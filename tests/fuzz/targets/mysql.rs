@@ -10,6 +10,7 @@ use twofold_apinode::sql::{
     wire::{
         capability,
         command::{Command, Parameters},
+        compression::Algorithm,
         handshake::{Login, asks_for_tls},
         packet::Packets,
         password::{NONCE, StoredPassword},
@@ -22,7 +23,12 @@ libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(
 
 fn run(input: &[u8]) {
     let [read_bytes, placeholders, stream @ ..] = input else { return };
-    assert_eq!(payloads(stream, usize::from(*read_bytes) + 1), payloads(stream, usize::MAX));
+    for algorithm in [None, Some(Algorithm::Zlib), Some(Algorithm::Zstd(1))] {
+        assert_eq!(
+            payloads(stream, usize::from(*read_bytes) + 1, algorithm),
+            payloads(stream, usize::MAX, algorithm)
+        );
+    }
 
     let (mut parameters, mut output) =
         (Parameters::new(usize::from(*placeholders)), Packets::new(PACKET_MAX));
@@ -39,13 +45,21 @@ fn run(input: &[u8]) {
 }
 
 /// The payloads up to the first error.
-fn payloads(stream: &[u8], read_bytes: usize) -> Vec<Vec<u8>> {
+fn payloads(stream: &[u8], read_bytes: usize, algorithm: Option<Algorithm>) -> Vec<Vec<u8>> {
     let (mut packets, mut payloads) = (Packets::new(PACKET_MAX), Vec::new());
+    algorithm.into_iter().for_each(|algorithm| packets.compress(algorithm));
     for read in stream.chunks(read_bytes) {
         packets.input().extend_from_slice(read);
-        while let Some(taken) = packets.take().transpose() {
-            let Ok(payload) = taken else { return payloads };
-            payloads.push(payload);
+        loop {
+            while let Some(taken) = packets.take().transpose() {
+                let Ok(payload) = taken else { return payloads };
+                payloads.push(payload);
+            }
+            match packets.decompress() {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(_) => return payloads,
+            }
         }
     }
     payloads

@@ -141,7 +141,7 @@ fn seeds() -> Vec<Vec<u8>> {
     ];
     let filter = vec![Expr::Any(vec![
         Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated_by(Some(Collator::AI_CI)),
-        Expr::In(Box::new(column(2)), vec![number("1"), number("2.5")]),
+        Expr::In(Box::new(column(2)), vec![number("1"), number("2.5")].into()),
         Expr::Between(Box::new(column(0)), Box::new((number("0"), number("9")))),
     ])];
     let mut bloom = BloomFilter::new(4);

@@ -132,6 +132,9 @@ async fn reserve(
 ) -> Result<Reservation, Refusal> {
     let mut memory = compressed.unwrap_or_else(|| Reservation::new(&account, Purpose::GrpcRequests));
     let bytes = memory.bytes() + more;
+    if more > memory::largest_request() {
+        return Err(Refusal::TooLarge(memory::largest_request()));
+    }
     if let Err(refusal) = memory.resize_request(bytes) {
         if !account.connection.queued_messages.take(1) {
             return Err(refusal);

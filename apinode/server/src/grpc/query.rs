@@ -150,7 +150,7 @@ impl Call {
             statement: 0,
         };
         let live = async {
-            let whole = session.serve(self.requests, self.goes_on);
+            let whole = session.serve(self.requests, self.goes_on, &server);
             match self.limits {
                 Some((_, limit)) => timeout(limit, whole).await.unwrap_or_else(|_| {
                     // Without a code of ours: nobody knows what became of a statement that was under way.
@@ -189,7 +189,16 @@ struct Session<'r> {
 }
 
 impl Session<'_> {
-    async fn serve(mut self, mut requests: Requests, goes_on: bool) -> Result<(), Status> {
+    async fn serve(
+        mut self,
+        mut requests: Requests,
+        goes_on: bool,
+        server: &sql::Server,
+    ) -> Result<(), Status> {
+        let admit =
+            |spare| server.connections.check_count(spare).map_err(|error| sql_status(&error.into(), 0));
+        admit(sql::SPARE_SESSIONS)?;
+        let mut refusal = admit(0).err();
         self.runner.start_with_globals().await;
         loop {
             let Ok(next) = timeout(self.runner.session.timeouts().idle, requests.next()).await else {
@@ -205,6 +214,9 @@ impl Session<'_> {
                 // The call has ended or was cancelled, or its connection broke.
                 _ => break,
             };
+            let is_kill =
+                request.sql.trim_start().get(..4).is_some_and(|word| word.eq_ignore_ascii_case("KILL"));
+            refusal.take_if(|_| !is_kill).map_or(Ok(()), Err)?;
             self.statement = 0;
             match self.request(request).await {
                 Ok(()) => {}

@@ -106,6 +106,8 @@ impl Pool {
 pub(crate) enum Refusal {
     Quota(usize),
     Node(Pool, usize),
+    /// That of a single request.
+    TooLarge(usize),
     Evicted,
 }
 

@@ -11,7 +11,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, LazyLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     thread,
     time::Duration,
@@ -42,6 +42,12 @@ const HTTP_BODIES_MAX: usize = 256 << 20;
 const REQUESTS_DEFAULT: usize = 2 << 30;
 /// The fraction of a memory limit that each of them gets otherwise.
 const REQUESTS_DIVISOR: u64 = 8;
+/// A request is copied several times, so it may have only this fraction of a memory limit.
+const LARGEST_REQUEST_DIVISOR: usize = 5;
+/// The fractions of a memory limit for cached plans and for SQL sessions, and the bytes of a session while a statement runs.
+const PLANS_DIVISOR: usize = 8;
+const SESSIONS_DIVISOR: usize = 4;
+const SESSION_BYTES: usize = 48 << 10;
 /// The fraction of working memory that idle Lua interpreters may keep.
 const INTERPRETERS_DIVISOR: usize = 8;
 /// The interval of [`Node::tick`]. A client is stalled 1 to 1.5 s after it has stopped reading.
@@ -55,6 +61,7 @@ static NODE: LazyLock<Arc<Node>> = LazyLock::new(|| {
     node.budget(Pool::Only(Purpose::PartialRequests)).set_limit(REQUESTS_DEFAULT);
     Arc::new(node)
 });
+static NODE_LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 static OWN: LazyLock<Arc<Account>> = LazyLock::new(|| NODE.connect(Label::default()).account(None));
 
 pub(crate) fn limit_working_memory(bytes: usize) {
@@ -68,9 +75,25 @@ pub(crate) fn limit_http_bodies(bytes: usize) {
 
 /// Sizes the budgets for incoming requests to the node's memory limit.
 pub fn limit_requests(node_limit: u64) {
+    NODE_LIMIT.store(node_limit.try_into().unwrap_or(usize::MAX), Ordering::Relaxed);
     let bytes = usize::try_from(node_limit / REQUESTS_DIVISOR).unwrap_or(usize::MAX);
     NODE.budget(Pool::Only(Purpose::GrpcRequests)).set_limit(bytes);
     NODE.budget(Pool::Only(Purpose::PartialRequests)).set_limit(bytes);
+}
+
+/// In bytes.
+pub(crate) fn largest_request() -> usize {
+    NODE_LIMIT.load(Ordering::Relaxed) / LARGEST_REQUEST_DIVISOR
+}
+
+/// The bytes of the plans that all threads may keep.
+pub(crate) fn plan_memory() -> usize {
+    NODE_LIMIT.load(Ordering::Relaxed) / PLANS_DIVISOR
+}
+
+/// The SQL sessions of all protocols that fit.
+pub(crate) fn sessions_max() -> usize {
+    NODE_LIMIT.load(Ordering::Relaxed) / SESSIONS_DIVISOR / SESSION_BYTES
 }
 
 pub(crate) fn used(purpose: Purpose) -> usize {
@@ -161,6 +184,9 @@ impl From<Refusal> for Error {
             ),
             Refusal::Node(_, limit) => {
                 format!("this API node's memory limit allows {} MiB for all statements together", limit >> 20)
+            }
+            Refusal::TooLarge(limit) => {
+                format!("this API node's memory limit allows requests of up to {} MiB", limit >> 20)
             }
             Refusal::Evicted => {
                 "the connection is closing because its client did not read its results or finish its request"

@@ -5,7 +5,7 @@ mod replica;
 use std::{future::poll_fn, io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc};
 
 use tokio::{
-    io::{AsyncWriteExt, ReadBuf},
+    io::{AsyncWriteExt, Interest, ReadBuf},
     net::TcpStream,
     time::{self, Duration},
 };
@@ -37,7 +37,7 @@ use twofold_runtime::panics::{Panicked, contain};
 use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
 
 use super::{
-    Presence, Thread,
+    Presence, SPARE_SESSIONS, Thread,
     packets::{PacketWriter, WRITE_BYTES, flush},
     status::SessionCounters,
     tls::{self, Tls},
@@ -191,6 +191,10 @@ impl Connection {
             let held = self.packets.input_capacity() + long_data;
             let charged = self.partial.resize(self.share.account(), held).await;
             charged.map_err(|refusal| SqlError::from(Error::from(refusal)))?;
+            if self.packets.decompress()? {
+                tokio::task::consume_budget().await;
+                continue;
+            }
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             // Pinning spares each layer a copy of the future below it.
             let read = pin!(tls::read(&self.stream, &mut self.tls, self.packets.input()));
@@ -229,7 +233,7 @@ impl Connection {
         greeting.put(&mut self.packets);
         match self.log_in(peer).await {
             Ok(()) => {
-                self.packets.limit(PACKET_MAX);
+                self.packets.limit(PACKET_MAX.min(memory::largest_request()));
                 self.counters.ending.set(Some(Counter::AbortedClients));
                 true
             }
@@ -246,6 +250,9 @@ impl Connection {
     async fn log_in(&mut self, peer: SocketAddr) -> Result<(), Stop> {
         self.flush().await?;
         let mut payload = self.answer().await?;
+        self.thread.server.connections.check_count(2 * SPARE_SESSIONS).map_err(|error| {
+            SqlError::new(codes::TOO_MANY_CONNECTIONS, format!("Too many connections: {}", error.text))
+        })?;
         let settings = &self.thread.server.auth.settings;
         if handshake::asks_for_tls(&payload) {
             let Some(certificate) = &settings.certificate else {
@@ -264,7 +271,13 @@ impl Connection {
         }
         let login = Login::parse(&payload)?;
         self.capabilities = login.capabilities;
-        self.admit(login, peer).await
+        if self.capabilities & capability::SESSION_TRACK != 0 {
+            self.runner.track_changes();
+        }
+        self.runner.compression = login.compression;
+        self.admit(login, peer).await?;
+        self.runner.compression.into_iter().for_each(|algorithm| self.packets.compress(algorithm));
+        Ok(())
     }
 
     /// The next payload of a client that is not known yet.
@@ -294,7 +307,7 @@ impl Connection {
             .write();
         }
         result?;
-        self.answers().put_ok(&mut self.packets, &Done::default());
+        self.put_ok();
         Ok(self.flush().await?)
     }
 
@@ -544,7 +557,7 @@ impl Connection {
     }
 
     fn put_ok(&mut self) {
-        self.answers().put_ok(&mut self.packets, &Done::default());
+        self.answers().put_outcome(&mut self.packets, Some(&Done::default()), || self.runner.take_changes());
     }
 
     async fn query(&mut self, query: &[u8]) -> Result<(), Stop> {
@@ -695,8 +708,12 @@ impl Connection {
                 cursor.grants = self.runner.session.identity.grants.clone();
                 self.keep_cursor(number, cursor, answers)?
             }
-            (Outcome::Rows, ..) => answers.put_end(&mut self.packets),
-            (Outcome::Done(done), ..) => answers.put_ok(&mut self.packets, &done),
+            (Outcome::Rows, ..) => {
+                answers.put_outcome(&mut self.packets, None, || self.runner.take_changes())
+            }
+            (Outcome::Done(done), ..) => {
+                answers.put_outcome(&mut self.packets, Some(&done), || self.runner.take_changes())
+            }
         }
         Ok(())
     }
@@ -748,15 +765,12 @@ async fn drain(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until the client is gone. While there is something from it to be read, it is taken to be there.
+/// Waits until the client has closed its connection.
 async fn gone(stream: &TcpStream) -> io::Error {
-    /// How often it is looked at, then.
-    const LOOK: Duration = Duration::from_millis(500);
-    loop {
-        match poll_fn(|task| stream.poll_peek(task, &mut ReadBuf::new(&mut [0]))).await {
-            Ok(0) => return io::ErrorKind::ConnectionAborted.into(),
-            Ok(_) => Box::pin(time::sleep(LOOK)).await,
-            Err(error) => return error,
-        }
-    }
+    let closed = match poll_fn(|task| stream.poll_peek(task, &mut ReadBuf::new(&mut [0]))).await {
+        // The end can follow unread bytes, such as COM_QUIT. No event but that end is registered for this interest.
+        Ok(1..) => Box::pin(stream.ready(Interest::PRIORITY)).await.map(drop),
+        other => other.map(drop),
+    };
+    closed.err().unwrap_or(io::ErrorKind::ConnectionAborted.into())
 }

@@ -23,7 +23,11 @@ use twofold_apinode::sql::{
     system::lock_waits::Client,
     value::Datum,
 };
-use twofold_proto::{ids::CONNECTION_IDS_PER_NODE, time::Time};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::CONNECTION_IDS_PER_NODE,
+    time::Time,
+};
 use twofold_runtime::{audit, clock::Clock};
 
 use super::host::Process;
@@ -44,6 +48,9 @@ pub(crate) struct Connections {
     last: AtomicU32,
     open: Mutex<BTreeMap<u32, Arc<Presence>>>,
 }
+
+/// The sessions beyond the memory's capacity that gRPC and HTTP admit for KILL. The MySQL protocol admits twice as many.
+pub(crate) const SPARE_SESSIONS: usize = 16;
 
 /// A connection, as others see it.
 #[derive(Debug)]
@@ -121,6 +128,16 @@ impl Connections {
         let presence = Arc::new(Presence::new(number, peer));
         open.insert(number, presence.clone());
         Place { among: self, presence }
+    }
+
+    /// Refuses a new session if the open ones, itself included, exceed the node's memory by more than `spare` sessions.
+    pub fn check_count(&self, spare: usize) -> Result<(), Error> {
+        let most = crate::memory::sessions_max();
+        if lock(&self.open).len() > most + spare {
+            let text = format!("this API node's memory limit allows {most} SQL sessions");
+            return Err(Error::new(ErrorCode::Overloaded, text));
+        }
+        Ok(())
     }
 
     /// Ends a connection, or its statement alone. With an `owner`, it must be that account's.

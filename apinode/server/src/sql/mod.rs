@@ -45,7 +45,7 @@ use crate::{
     tokens::TokenKey,
 };
 use connections::Connections;
-pub(crate) use connections::{Place, Presence};
+pub(crate) use connections::{Place, Presence, SPARE_SESSIONS};
 use digests::{DigestTable, Digests};
 pub(crate) use id_caches::{Counters, largest_id};
 pub use spill::{Spill, SpillFile};
@@ -123,6 +123,7 @@ impl Server {
         Arc::new(Server {
             node: NodeSettings {
                 query_memory: resources.query_memory,
+                plan_memory: crate::memory::plan_memory() / threads.max(1),
                 variables: variables.into(),
                 process: twofold_runtime::clock::random_seed(),
                 has_root_password: auth.settings.password.is_some(),

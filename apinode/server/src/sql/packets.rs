@@ -32,6 +32,8 @@ use crate::memory::{self, PartialRequest};
 
 /// Bytes that wait to be sent together.
 pub(super) const WRITE_BYTES: usize = 16 << 10;
+/// Bytes that are compressed and written at once.
+const PART_BYTES: usize = 4 * WRITE_BYTES;
 
 /// Begins the packet that asks a client for a file.
 const LOCAL_FILE_REQUEST: u8 = 0xfb;
@@ -45,8 +47,10 @@ pub(super) async fn flush(
     packets: &mut Packets,
     timeout: Duration,
 ) -> io::Result<()> {
-    for part in packets.output().chunks(4 * WRITE_BYTES) {
-        let mut write = pin!(tls::write(stream, tls, part));
+    let length = packets.output().len();
+    for start in (0..length).step_by(PART_BYTES) {
+        let part = packets.encode(start..length.min(start + PART_BYTES));
+        let mut write = pin!(tls::write(stream, tls, &part));
         let mut watched = pin!(poll_fn(|context| {
             let written = write.as_mut().poll(context).map_ok(|()| part.len());
             memory.watch(context, written)
@@ -178,6 +182,9 @@ impl Writer for PacketWriter<'_> {
                 }
                 let charged = partial.resize(self.account, self.packets.input_capacity()).await;
                 charged.map_err(|refusal| io::Error::other(Error::from(refusal).text))?;
+                if self.packets.decompress().map_err(|error| io::Error::other(error.text))? {
+                    continue;
+                }
                 // Even between packets, the statement holds memory.
                 let read = connection.await_request(tls::read(self.stream, self.tls, self.packets.input()));
                 match time::timeout(self.read_timeout, read).await??? {

@@ -34,6 +34,8 @@ pub struct Extras {
     pub(crate) explains_as_json: bool,
     /// The hint MAX_EXECUTION_TIME.
     pub(crate) time_limit: Option<Duration>,
+    /// Whether it has SET_VAR hints.
+    pub(crate) has_variable_hints: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
     /// The collation of CREATE DATABASE or ALTER DATABASE, of which the statement has the base.
@@ -134,6 +136,7 @@ impl Binder<'_> {
         Extras {
             variable_copies: self.variable_copies.take(),
             time_limit: self.parsed.time_limit,
+            has_variable_hints: !self.parsed.variable_hints.is_empty(),
             ..self.extras.take()
         }
     }

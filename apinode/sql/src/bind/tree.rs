@@ -5,6 +5,7 @@ use std::sync::Arc;
 pub use twofold_expr::{expression::tree::Quantified, group::aggregate::Aggregate};
 use twofold_proto::schema::Schema;
 
+pub(crate) use super::queries::evaluation::{Frequency, References};
 use super::{Define, TableName, Transaction};
 pub use super::{
     commands::{
@@ -20,6 +21,7 @@ pub use super::{
     },
     queries::{
         delivery::Delivery,
+        evaluation::Evaluation,
         from::{From, Item, Made, Part, Recursive, Rows, Source, What},
         select::{Group, Order, Output, Select},
     },

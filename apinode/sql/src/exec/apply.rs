@@ -5,8 +5,11 @@ use std::rc::Rc;
 use twofold_expr::key::KeyTable;
 
 use super::{
-    Demand, Env, Flow, Halt, Opened, Output, Sink, finished, join::several_rows, recursive::KeptFor,
-    rows::evaluate_into, spill::Spool,
+    Demand, Env, Flow, Halt, Opened, Output, Sink, finished,
+    join::several_rows,
+    recursive::{KeptFor, kept},
+    rows::evaluate_into,
+    spill::Spool,
 };
 use crate::{
     bind::Answer,
@@ -64,6 +67,18 @@ pub(super) async fn spool<'e>(plan: &'e Plan, slot: usize, env: &mut Env<'e>) ->
     }
     env.previous.insert(KeptFor::Subquery(slot), Rc::new(rows));
     Ok(())
+}
+
+/// The rows of the derived table in this slot. The first reader computes them.
+pub(super) fn spooled<'e>(slot: usize) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        if !env.previous.contains_key(&KeptFor::Subquery(slot))
+            && let Some(table) = env.subqueries.iter().find(|subquery| subquery.slot == slot)
+        {
+            spool(&table.plan, slot, env).await?;
+        }
+        kept(KeptFor::Subquery(slot)).run(env, sink).await
+    })
 }
 
 /// Runs a scalar or an EXISTS subquery.

@@ -202,6 +202,11 @@ pub trait Backend {
     /// Reserves `count` consecutive keys for tables without a primary key, and returns the first.
     fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>>;
 
+    /// The value of `insert_id`, which replaces the counter for one statement.
+    fn forced_id(&self) -> Option<u64> {
+        None
+    }
+
     /// A value that a table's AUTO_INCREMENT counter is known to have reached.
     fn id_floor(&self, _table: &Schema) -> u64 {
         0

@@ -1,7 +1,7 @@
 //! SKIP LOCKED under a LIMIT, in an order that no index provides. The rows are sorted without locks, and then locked in that order
 //! until the consumer has enough.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use twofold_expr::batch::Batch;
 use twofold_proto::{
@@ -164,7 +164,8 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
         known_index: None,
         context: env.context.within(env.context.given.clone())?,
         backend: &mut *env.backend,
-        previous: BTreeMap::new(),
+        previous: env.previous.clone(),
+        subqueries: env.subqueries,
         trace: None,
         footprint: env.footprint,
         requires_key: false,

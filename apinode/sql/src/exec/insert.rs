@@ -109,7 +109,9 @@ pub(super) async fn insert<'e>(
         }
         let context = &env.context;
         // A statement cannot run again in a transaction that has ended.
-        let Some(taken_id) = taken_id.filter(|_| env.in_transaction() == in_transaction) else {
+        let Some(taken_id) =
+            taken_id.filter(|_| env.in_transaction() == in_transaction && env.backend.forced_id().is_none())
+        else {
             let done = tally.outcome(
                 insert,
                 execution.found_rows,
@@ -392,7 +394,14 @@ impl<'i, 'c> Inserter<'i, 'c> {
         if self.ids.peek().is_none() {
             self.flush(End::Stay).await?;
             self.pass_explicit_ids().await?;
-            let first = self.env.backend.reserve_ids(&self.insert.table.schema, self.ids.wanted()).await?;
+            let (schema, count) = (&self.insert.table.schema, self.ids.wanted());
+            if let Some(forced) = self.env.backend.forced_id() {
+                let first = self.ids.end().max(forced);
+                self.env.backend.pass_id(schema, first.saturating_add(count - 1).min(max)).await?;
+                self.ids.reserved(first);
+                return self.ids.peek().filter(|id| *id <= max).ok_or_else(exhausted);
+            }
+            let first = self.env.backend.reserve_ids(schema, count).await?;
             // As in MySQL, an exhausted counter keeps yielding the largest value, which is then a duplicate.
             self.ids.reserved(first.min(max));
             self.note_counted();

@@ -101,7 +101,7 @@ use crate::{
     expression::Context,
     plan::{
         exact_range::KnownIndex,
-        operators::{Node, Plan},
+        operators::{Node, Plan, Subquery},
         statement::Footprint,
     },
 };
@@ -168,6 +168,8 @@ struct Env<'e> {
     context: Context<'e>,
     /// The rows that wait for [`Node::Previous`] and [`Node::Spooled`].
     previous: BTreeMap<KeptFor, Rc<Spool>>,
+    /// Those of the statement, if [`Node::Spooled`] may have to run one.
+    subqueries: &'e [Subquery],
     /// Present for EXPLAIN.
     trace: Option<Trace>,
     footprint: Footprint,
@@ -318,7 +320,7 @@ fn open<'a, 'e>(
             Node::System { source, filter } => rows::system(plan, source, filter),
             Node::Json { document, table } => rows::json(plan, document, table),
             Node::Previous { id } => recursive::kept(KeptFor::Recursion(*id)),
-            Node::Spooled { slot } => recursive::kept(KeptFor::Subquery(*slot)),
+            Node::Spooled { slot } => apply::spooled(*slot),
             Node::Filter { input, conditions } if env.must_wait_for(conditions) => {
                 stored_call::filter(open(input, env, Demand { rows: None, ..demand }).await?, conditions)
             }

@@ -448,7 +448,8 @@ pub(super) fn for_workers(condition: &Expr, context: &Context<'_>) -> Expr {
                 .values()
                 .iter()
                 .map(|value| Expr::Constant(value.clone(), crate::expression::datum_type(value)));
-            let list = Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect());
+            let list =
+                Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect::<Vec<_>>().into());
             list.collated_by(Some(comparison.collation))
         }
         _ => fold(condition.clone(), context),

@@ -64,6 +64,8 @@ pub struct Compiled {
     /// Its further clauses.
     #[doc(hidden)]
     pub extras: crate::bind::Extras,
+    /// The charge for a long statement, which no cache keeps.
+    pub(crate) memory: RefCell<Option<crate::budget::Kept>>,
     origin: Option<Origin>,
     backoff: Backoff,
     known_index: KnownIndex,
@@ -135,6 +137,7 @@ impl From<Statement> for Compiled {
             program_tables: None,
             loader: None,
             extras: Default::default(),
+            memory: RefCell::default(),
             origin: None,
             backoff: Backoff::default(),
             known_index: KnownIndex::default(),
@@ -229,6 +232,7 @@ pub async fn execute(
             backend,
             context: inner,
             previous,
+            subqueries: &[],
             trace,
             footprint,
             requires_key,
@@ -289,8 +293,11 @@ pub(super) async fn run_subqueries<'e>(
         Box::pin(env.weigh_searches(query)).await?;
     }
     for subquery in &query.subqueries[which] {
-        if query.spooled.iter().any(|spooled| spooled.slot == subquery.slot) {
-            Box::pin(apply::spool(&subquery.plan, subquery.slot, env)).await?;
+        if let Some(spooled) = query.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
+            env.subqueries = &query.subqueries;
+            if spooled.runs_first || env.is_dry() {
+                Box::pin(apply::spool(&subquery.plan, subquery.slot, env)).await?;
+            }
             continue;
         }
         let Some(answer) = Box::pin(apply::answer(subquery, may_give_up, env)).await? else {

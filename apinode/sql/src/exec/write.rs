@@ -26,6 +26,7 @@ use crate::{
     },
     counter::Counter,
     error::{SqlError, codes},
+    expression::store::value_for_missing,
     expression::{Context, Level, tree::Expr},
     plan::{
         range::is_indexed,
@@ -395,7 +396,11 @@ pub(super) fn assign(
             None if let Some(default) = table.computed.iter().find(|(computed, _)| computed == column) => {
                 rows::compute(table, default, &mut current, number, context)?
             }
-            None => rows::default(table, *column, now(sql_type))?.unwrap_or(Value::Null),
+            None => match (rows::default(table, *column, now(sql_type)), definition.members().first()) {
+                (Ok(default), _) => default.unwrap_or(Value::Null),
+                (Err(_), Some(first)) if !table.columns[*column].is_set => first.clone().into(),
+                (Err(missing), _) => value_for_missing(missing, definition, sql_type, context)?,
+            },
         };
         current[*column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
         values[*column] = Some(value);

@@ -172,12 +172,14 @@ pub(crate) const ALL: [(&str, View, &str); 30] = [
 ];
 
 /// The tables of the database `mysql` that are computed in the same way. Connector/J reads them.
-pub(crate) const GRANT_TABLES: [(&str, View, &str); 2] = [
+pub(crate) const GRANT_TABLES: [(&str, View, &str); 4] = [
     (
         "columns_priv",
         View::ColumnsPriv,
         "Host:long Db User Table_name Column_name Timestamp:time Column_priv",
     ),
+    ("default_roles", View::DefaultRoles, "HOST:long USER DEFAULT_ROLE_HOST:long DEFAULT_ROLE_USER"),
+    ("role_edges", View::RoleEdges, "FROM_HOST:long FROM_USER TO_HOST:long TO_USER WITH_ADMIN_OPTION"),
     (
         "tables_priv",
         View::TablesPriv,

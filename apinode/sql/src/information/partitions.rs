@@ -4,7 +4,11 @@ use std::iter;
 
 use twofold_proto::schema::Schema;
 
-use crate::{bind::TableName, parse::logical_partitions::LogicalPartitions, value::Datum};
+use crate::{
+    bind::{TableName, table_text::placement},
+    parse::logical_partitions::LogicalPartitions,
+    value::Datum,
+};
 
 /// One row for each logical partition of a table, or else one for the table.
 pub(super) fn rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
@@ -19,7 +23,11 @@ pub(super) fn rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     };
     let text = schema.def().partitioning.as_deref();
     let Some(all) = text.and_then(|text| LogicalPartitions::parse(text).ok()) else {
-        return vec![row(Default::default(), "")];
+        let mut described: [Datum; 9] = Default::default();
+        if let Some((method, columns)) = placement(schema.def()) {
+            (described[4], described[6]) = (method.into(), Datum::Text(columns));
+        }
+        return vec![row(described, "")];
     };
     let mut rows = Vec::new();
     for (partition, position) in all.partitions.iter().zip(1..) {

@@ -11,6 +11,21 @@ use crate::{
 /// The position of PRIVILEGES in `COLUMNS`.
 pub(super) const COLUMN_PRIVILEGES: usize = 18;
 
+/// An account's rows in `mysql.role_edges` or `mysql.default_roles`.
+pub(crate) fn membership_rows(view: View, account: &Account, roles: &Roles) -> Vec<Vec<Datum>> {
+    let row = |(role, how): (&Account, &crate::role::Membership)| {
+        let texts: &[&str] = match view {
+            View::RoleEdges => {
+                &[&role.host, &role.user, &account.host, &account.user, if how.is_admin { "Y" } else { "N" }]
+            }
+            _ if how.is_default => &[&account.host, &account.user, &role.host, &role.user],
+            _ => return None,
+        };
+        Some(texts.iter().copied().map(Datum::from).collect())
+    };
+    roles.iter().filter_map(row).collect()
+}
+
 /// An account's rows in `USER_PRIVILEGES`, `SCHEMA_PRIVILEGES`, `TABLE_PRIVILEGES`, `COLUMN_PRIVILEGES`, `mysql.tables_priv` or
 /// `mysql.columns_priv`.
 pub fn rows(view: View, account: &Account, grants: &Grants) -> Vec<Vec<Datum>> {

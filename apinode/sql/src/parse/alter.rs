@@ -156,14 +156,25 @@ impl Parser<'_> {
     pub(super) fn alter_table(&mut self) -> Parse<Syntax> {
         self.refuse_conditions()?;
         let (name, mut clauses) = (self.object_name()?, Vec::new());
+        while let Some(method) = self.alter_method()? {
+            clauses.push(method);
+            if !self.take(",") {
+                return self.end_alter_table(name, clauses);
+            }
+        }
         if self.advanced().is("PARTITION")
             && let Some(verb) = self.take_one(&["ANALYZE", "CHECK", "OPTIMIZE", "REPAIR"])
         {
             return self.maintain_partitions(verb, name);
         }
-        if !self.is_at_end() && !self.is_any(&["PARTITION BY", "REMOVE PARTITIONING"]) {
+        if !clauses.is_empty() || !self.is_at_end() && !self.is_any(&["PARTITION BY", "REMOVE PARTITIONING"])
+        {
             self.list(|parser| parser.alter_clause(&mut clauses))?;
         }
+        self.end_alter_table(name, clauses)
+    }
+
+    fn end_alter_table(&mut self, name: ast::ObjectName, mut clauses: Vec<Clause>) -> Parse<Syntax> {
         clauses.extend(self.take("REMOVE PARTITIONING").then_some(Clause::RemovePartitioning));
         self.partition_by()?;
         Ok(syntax(Alter::Table(name, clauses)))

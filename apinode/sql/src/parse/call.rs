@@ -1,5 +1,7 @@
 //! Function calls, including those with keywords among their arguments, and windows.
 
+use std::collections::BTreeSet;
+
 use sqlparser::ast::{
     self, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
     ObjectName, Value, WindowFrameBound, WindowFrameUnits,
@@ -10,6 +12,9 @@ use crate::error::SqlError;
 
 /// The words after `FROM FIRST` or `FROM LAST` of NTH_VALUE, which tell it from a FROM clause.
 const AFTER_DIRECTION: [&str; 3] = ["OVER", "RESPECT NULLS", "IGNORE NULLS"];
+
+/// The bytes of a statement from which COALESCE drops its redundant arguments.
+const COMPACT_FROM: usize = 64 << 10;
 
 const FRAME_UNITS: [(&str, WindowFrameUnits); 3] = [
     ("ROWS", WindowFrameUnits::Rows),
@@ -46,12 +51,26 @@ fn convert(expr: Expr, data_type: Option<DataType>, charset: Option<ObjectName>)
     Expr::Convert { is_try: false, expr, data_type, charset, target_before_value: false, styles }
 }
 
+/// A conversion with the attribute BINARY.
+fn in_binary_collation(value: Expr, data_type: DataType, charset: Option<ObjectName>) -> Expr {
+    let collation =
+        Ident::new(format!("{}_bin", charset.as_ref().map_or("utf8mb4".into(), ObjectName::to_string)))
+            .into();
+    Expr::Nested(Box::new(Expr::Collate {
+        expr: Box::new(convert(value, Some(data_type), charset)),
+        collation,
+    }))
+}
+
 impl Parser<'_> {
     /// The arguments of the function `name`, which stands at `word`.
     pub(super) fn call(&mut self, word: Scanner<'_>, name: Ident) -> Parse<Expr> {
         let rule = match word.initial {
             b'C' if word.is("CAST") => Self::cast,
             b'C' if word.is_any(&["CHAR", "CHARACTER"]) => Self::char,
+            b'C' if word.is("COALESCE") && self.text().len() > COMPACT_FROM && !self.is("( )") => {
+                return Ok(call(name, self.parenthesized(Self::alternatives)?));
+            }
             b'C' if word.is("CONVERT") => Self::convert,
             b'E' if word.is("EXISTS") => {
                 return Ok(Expr::Exists { subquery: self.subquery()?, negated: false });
@@ -135,12 +154,41 @@ impl Parser<'_> {
         Ok(ast::FunctionArgumentList { duplicate_treatment, args, clauses })
     }
 
+    /// The arguments of COALESCE, without those that affect neither its value nor its type: a repeated column, and a literal
+    /// after one of the same type.
+    fn alternatives(&mut self) -> Parse<Vec<Expr>> {
+        let (mut arguments, mut seen) = (Vec::new(), BTreeSet::new());
+        loop {
+            let (first, argument) = (self.scanner, self.expr()?);
+            let text = self.since(first.start);
+            let blurred = |is_part: fn(&u8) -> bool| {
+                text.iter().map(|byte| if is_part(byte) { b'0' } else { *byte }).collect::<Vec<u8>>()
+            };
+            let shape = match first.kind {
+                _ if text.iter().any(|byte| b"(?@{".contains(byte)) => None,
+                // Among longer numbers, the digits decide the type.
+                Kind::Number if text == first.token() && text.len() < 10 => Some(blurred(u8::is_ascii_digit)),
+                Kind::String if text == first.token() && !text.contains(&b'\\') => {
+                    Some(blurred(u8::is_ascii_alphanumeric))
+                }
+                _ => Some(text.to_vec()),
+            };
+            let is_new = shape.is_none_or(|shape| seen.insert(shape));
+            arguments.extend(is_new.then_some(argument));
+            if !self.take(",") {
+                return Ok(arguments);
+            }
+            self.remaining = if is_new { self.remaining } else { first.remaining };
+        }
+    }
+
     /// `value AS type`
     fn cast(&mut self) -> Parse<Expr> {
         let value = self.expr()?;
         self.refuse(&["AT TIME ZONE", "AT LOCAL"], "CAST … AT TIME ZONE")?;
         self.expect("AS")?;
         Ok(match self.cast_type()? {
+            (data_type, charset) if self.take("BINARY") => in_binary_collation(value, data_type, charset),
             (data_type, None) if self.take("ARRAY") => {
                 cast(value, DataType::Array(ast::ArrayElemTypeDef::Qualified(Box::new(data_type), None)))
             }
@@ -156,7 +204,11 @@ impl Parser<'_> {
             return Ok(convert(value, None, Some(self.charset_name()?)));
         }
         let (data_type, charset) = self.cast_type()?;
-        Ok(convert(value, Some(data_type), charset))
+        Ok(if self.take("BINARY") {
+            in_binary_collation(value, data_type, charset)
+        } else {
+            convert(value, Some(data_type), charset)
+        })
     }
 
     /// `code, … [USING charset]`

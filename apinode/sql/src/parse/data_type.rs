@@ -92,7 +92,6 @@ impl<'t> Parser<'t> {
             return Ok((DataType::Char(length), Some(sqlparser::ast::Ident::new("utf8mb3").into())));
         }
         let (data_type, charset) = (self.data_type()?, self.type_charset()?);
-        self.refuse(&["BINARY"], "the attribute BINARY in a cast: use COLLATE")?;
         if charset.is_some() {
             self.refuse(&["ARRAY"], "specifying charset for multi-valued index")?;
         }

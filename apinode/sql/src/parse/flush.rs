@@ -20,13 +20,15 @@ const CACHES: [&str; 11] = [
     "HOSTS",
 ];
 
-/// A FLUSH statement. There are no caches or logs to flush, so only its lock has an effect.
+/// A FLUSH statement. There are no caches or logs to flush, so only its lock and STATUS have an effect.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Flush {
     /// The tables of FLUSH TABLES; none for all.
     pub tables: Vec<ObjectName>,
     /// WITH READ LOCK.
     pub locks: bool,
+    /// STATUS.
+    pub resets_status: bool,
 }
 
 impl Parser<'_> {
@@ -36,15 +38,15 @@ impl Parser<'_> {
         }
         self.no_binlog();
         if !self.take_any(&["TABLE", "TABLES"]) {
-            self.list(|parser| {
-                parser.refuse_named("FLUSH ", &["STATUS", "RELAY LOGS FOR CHANNEL"])?;
-                parser.expect_one(&CACHES)
+            let flushed = self.list(|parser| {
+                parser.refuse_named("FLUSH ", &["RELAY LOGS FOR CHANNEL"])?;
+                if parser.take("STATUS") { Ok(true) } else { parser.expect_one(&CACHES).map(|_| false) }
             })?;
-            return Ok(Syntax::Flush(Flush::default()));
+            return Ok(Syntax::Flush(Flush { resets_status: flushed.contains(&true), ..Flush::default() }));
         }
         let has_tables = !self.is_at_end() && !self.is("WITH");
         let tables = if has_tables { self.list(Self::object_name)? } else { Vec::new() };
         self.refuse(&["FOR EXPORT"], "FLUSH TABLES … FOR EXPORT")?;
-        Ok(Syntax::Flush(Flush { tables, locks: self.take("WITH READ LOCK") }))
+        Ok(Syntax::Flush(Flush { tables, locks: self.take("WITH READ LOCK"), resets_status: false }))
     }
 }

@@ -1,41 +1,94 @@
-//! The optimizer hint `/*+ MAX_EXECUTION_TIME(n) */`. All other hints are ordinary comments.
+//! The optimizer hints that can change a result: MAX_EXECUTION_TIME and SET_VAR. All others are ordinary comments.
 
 use std::time::Duration;
 
-use super::lexer::is_name_byte;
+use super::{
+    Parser, Scanner,
+    lexer::{Kind, is_name_byte},
+};
+use crate::value::Datum;
 
-const NAME: &str = "MAX_EXECUTION_TIME";
-/// The start of the hint as [`keep`] writes it.
-const PREFIX: &str = " /*+ MAX_EXECUTION_TIME(";
+const TIME_LIMIT: &str = "MAX_EXECUTION_TIME";
+const SET_VAR: &str = "SET_VAR";
+/// The words after which a comment has hints.
+const VERBS: [&str; 5] = ["select", "insert", "replace", "update", "delete"];
 
-/// Appends the hint to `statement` in a canonical form, if `comment` has one and follows SELECT.
+/// Appends `comment` to `statement`, if it has one of these hints and follows a verb.
 pub(super) fn keep(comment: &[u8], statement: &mut Vec<u8>) {
-    let Some(milliseconds) = comment.strip_prefix(b"/*+").and_then(argument) else { return };
+    if arguments(comment, TIME_LIMIT).chain(arguments(comment, SET_VAR)).next().is_none() {
+        return;
+    }
     let before = statement.trim_ascii_end();
     let word = before.rsplit(|&byte| !is_name_byte(byte)).next().unwrap_or_default();
-    if word.eq_ignore_ascii_case(b"select") {
+    if VERBS.iter().any(|verb| word.eq_ignore_ascii_case(verb.as_bytes())) {
         statement.truncate(before.len());
-        statement.extend(format!("{PREFIX}{milliseconds}) */").bytes());
+        statement.push(b' ');
+        statement.extend_from_slice(comment);
     }
 }
 
-fn argument(hints: &[u8]) -> Option<u32> {
-    let start = hints.windows(NAME.len()).position(|word| word.eq_ignore_ascii_case(NAME.as_bytes()))?;
-    let rest = hints[start + NAME.len()..].trim_ascii_start().strip_prefix(b"(")?;
-    let digits = &rest[..rest.iter().position(|&byte| byte == b')')?];
-    str::from_utf8(digits.trim_ascii()).ok()?.parse().ok()
+/// Whether a statement from [`keep`] can have hints.
+pub(crate) fn may_be_in(statement: &str) -> bool {
+    memchr::memchr_iter(b'+', statement.as_bytes()).any(|at| statement.as_bytes()[..at].ends_with(b"/*"))
 }
 
-/// The time limit in the text between SELECT and the next token, as [`keep`] has written it. As in MySQL, 0 means no hint.
+/// The text in the parentheses of each hint with this name, in the comment at the start of `gap`.
+fn arguments<'g>(gap: &'g [u8], name: &'static str) -> impl Iterator<Item = &'g str> {
+    let hints = gap.trim_ascii_start().strip_prefix(b"/*+").unwrap_or_default();
+    let hints = &hints[..memchr::memmem::find(hints, b"*/").unwrap_or(0)];
+    hints.split_inclusive(|byte| *byte == b')').filter_map(move |hint| {
+        let (own, argument) = str::from_utf8(hint).ok()?.strip_suffix(')')?.split_once('(')?;
+        own.trim().eq_ignore_ascii_case(name).then_some(argument.trim())
+    })
+}
+
+/// The time limit in the text between SELECT and the next token. As in MySQL, 0 means no hint.
 pub(crate) fn time_limit(gap: &[u8]) -> Option<Duration> {
-    let milliseconds = argument(gap.strip_prefix(b" /*+")?)?;
+    let milliseconds: u32 = arguments(gap, TIME_LIMIT).next()?.parse().ok()?;
     (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
+}
+
+/// A string, a word, or a number that can end in K, M or G.
+fn value(text: &str) -> Datum {
+    let scanner = Scanner::of(text);
+    if scanner.kind == Kind::String {
+        return Datum::Text(scanner.value());
+    }
+    let scaled = |(unit, shift): ([char; 2], u32)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(1 << shift)
+    };
+    let size = [(['K', 'k'], 10), (['M', 'm'], 20), (['G', 'g'], 30)].into_iter().find_map(scaled);
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    size.map(Datum::UInt)
+        .or_else(|| Datum::parse_exact(text).filter(|_| is_number))
+        .unwrap_or_else(|| text.into())
+}
+
+impl Parser<'_> {
+    /// Records the SET_VAR hints that follow the verb which has just been read.
+    pub(super) fn variable_hints(&mut self) {
+        for argument in arguments(self.gap(), SET_VAR) {
+            let (name, text) = argument.split_once('=').unwrap_or((argument, ""));
+            self.parsed.variable_hints.push((name.trim().to_lowercase(), value(text.trim())));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::parse::{parse, text::split_in};
+
+    #[test]
+    fn variables_are_read_after_each_verb() {
+        let query = "INSERT /*+ set_var(A = 'x y') NO_ICP(t) SET_VAR(b=2K) */ INTO t SELECT /*+ SET_VAR(c=OFF) SET_VAR(d=15) */ 1 /*+ SET_VAR(e=1) */";
+        let statement = &split_in(query.as_bytes(), Default::default()).unwrap()[0];
+        let hints = parse(statement).unwrap().variable_hints;
+        let hints: Vec<String> =
+            hints.iter().map(|(name, value)| format!("{name}={}", value.text())).collect();
+        assert_eq!(hints, ["a=x y", "b=2048", "c=OFF", "d=15"]);
+        assert!(may_be_in(statement) && !may_be_in("SELECT 1 + 2"));
+    }
 
     #[test]
     fn the_hint_counts_after_the_outermost_select() {

@@ -190,9 +190,13 @@ pub struct Parsed {
     pub(crate) reads_gtids: bool,
     /// The hint MAX_EXECUTION_TIME.
     pub(crate) time_limit: Option<std::time::Duration>,
+    /// The variables that SET_VAR hints name, in lower case, and their values.
+    pub(crate) variable_hints: Vec<(String, crate::value::Datum)>,
     pub(crate) mysql: MysqlClauses,
     /// Counts its executions. `None` for a part of a statement or program.
     pub(crate) kind: Option<crate::counter::Counter>,
+    /// An estimate of its memory while it is bound and planned; 0 for a part of a statement or program.
+    pub(crate) bytes: usize,
 }
 
 impl Parsed {
@@ -213,8 +217,10 @@ impl Parsed {
             uses_rows: false,
             reads_gtids: false,
             time_limit: None,
+            variable_hints: Vec::new(),
             mysql: MysqlClauses::default(),
             kind: None,
+            bytes: 0,
         }
     }
 
@@ -256,10 +262,15 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
 /// # Errors
 /// As [`parse`].
 pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
+    parse_within(text, mode, usize::MAX)
+}
+
+/// Like [`parse_in`], but fails with 1297 before the syntax tree takes more than `bytes`.
+pub(crate) fn parse_within(text: &str, mode: SqlMode, bytes: usize) -> Result<Parsed, SqlError> {
     let text = text.trim_ascii_start();
     let mut parsed = match program::definition(text, mode)? {
         Some(definition) => definition,
-        None => Parser::whole(text, mode, Parser::statement)?,
+        None => Parser::within(text, mode, bytes, Parser::statement)?,
     };
     parsed.kind = kind::of(text, &parsed);
     Ok(parsed)

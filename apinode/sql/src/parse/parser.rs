@@ -9,8 +9,9 @@ use sqlparser::{
     ast::{Ident, ObjectName, ObjectNamePart},
     tokenizer::{Location, Span},
 };
+use twofold_proto::error::{Error, ErrorCode};
 
-use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind};
+use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind, scanner::too_many_tokens};
 use crate::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
@@ -65,6 +66,10 @@ pub(super) struct Counts {
     /// `||` under `PIPES_AS_CONCAT`.
     pub concatenations: usize,
 }
+
+/// The memory that a statement is charged for each token, and for each value in the packed runs of an IN list, in bytes.
+const TOKEN_BYTES: usize = 400;
+const PACKED_VALUE_BYTES: usize = 300;
 
 impl Counts {
     pub fn check(&self) -> Parse<()> {
@@ -132,9 +137,33 @@ impl<'t> Parser<'t> {
         mode: SqlMode,
         rule: impl FnOnce(&mut Self) -> Parse<Syntax>,
     ) -> Parse<Parsed> {
+        Parser::within(text, mode, usize::MAX, rule)
+    }
+
+    /// Like [`Parser::whole`], but stops once the tokens would take more than `bytes`.
+    pub(super) fn within(
+        text: &'t str,
+        mode: SqlMode,
+        bytes: usize,
+        rule: impl FnOnce(&mut Self) -> Parse<Syntax>,
+    ) -> Parse<Parsed> {
         let mut parser = Parser::new(Scanner::of(text).limited(), mode);
-        let statement = rule(&mut parser)?;
-        parser.expect_end()?;
+        let allowed = parser.remaining.min(bytes / TOKEN_BYTES);
+        let is_reduced = std::mem::replace(&mut parser.remaining, allowed) > allowed;
+        let statement = rule(&mut parser).and_then(|statement| parser.expect_end().map(|()| statement));
+        let statement = statement.map_err(|error| match is_reduced && error == too_many_tokens() {
+            true => {
+                let text = format!(
+                    "the statement is too long for the {} MiB of working memory that are free",
+                    bytes >> 20
+                );
+                Error::new(ErrorCode::Overloaded, text).into()
+            }
+            false => error,
+        })?;
+        let tokens = allowed.saturating_sub(parser.remaining);
+        parser.parsed.bytes =
+            text.len() + tokens * TOKEN_BYTES + parser.counts.packed_values * PACKED_VALUE_BYTES;
         if parser.parsed.placeholders.len() > PLACEHOLDERS_MAX {
             let text = "Prepared statement contains too many placeholders";
             return Err(SqlError::new(codes::TOO_MANY_PLACEHOLDERS, text));

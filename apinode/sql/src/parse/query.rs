@@ -315,6 +315,7 @@ impl Parser<'_> {
         if std::mem::take(&mut self.allows_time_limit) {
             self.parsed.time_limit = super::hint::time_limit(self.gap());
         }
+        self.variable_hints();
         let mut select = select_of(span, Vec::new());
         self.select_modifiers(&mut select)?;
         let mut texts = Vec::new();

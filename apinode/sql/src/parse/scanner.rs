@@ -14,6 +14,10 @@ const NEAR_MAX: usize = 80;
 /// The result of a grammar rule.
 pub(crate) type Parse<T> = Result<T, SqlError>;
 
+pub(super) fn too_many_tokens() -> SqlError {
+    SqlError::not_supported(format_args!("statements of more than {TOKENS_MAX} tokens"))
+}
+
 /// The current token of a text.
 ///
 /// Methods that take `words` expect keywords in upper case and signs, separated by single spaces: `"ORDER BY"`, `"COUNT ( * )"`.
@@ -251,7 +255,7 @@ impl<'t> Scanner<'t> {
     #[cold]
     pub fn wanted(&self, what: &str) -> SqlError {
         if self.kind == Kind::Excess {
-            return SqlError::not_supported(format_args!("statements of more than {TOKENS_MAX} tokens"));
+            return too_many_tokens();
         }
         let (before, rest) = self.text.split_at(self.start);
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();

@@ -8,6 +8,7 @@ use super::{Parse, Parser, query::query_of, rows::PlainRows, tables::plain_table
 
 impl Parser<'_> {
     pub(super) fn insert(&mut self, replace_into: bool) -> Parse<Statement> {
+        self.variable_hints();
         while self.take_any(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED"]) {}
         self.parsed.uses_rows = true;
         let (ignore, into) = (self.take("IGNORE"), self.take("INTO"));
@@ -84,6 +85,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn update(&mut self) -> Parse<Statement> {
+        self.variable_hints();
         self.write_modifiers(&["LOW_PRIORITY", "IGNORE"]);
         let table = self.table_references()?;
         self.expect("SET")?;
@@ -105,6 +107,7 @@ impl Parser<'_> {
 
     /// `FROM table …`, `targets FROM tables …` or `FROM targets USING tables …`
     pub(super) fn delete(&mut self) -> Parse<Statement> {
+        self.variable_hints();
         self.write_modifiers(&["LOW_PRIORITY", "QUICK", "IGNORE"]);
         let tables = if self.is("FROM") { Vec::new() } else { self.list(Self::target_name)? };
         self.expect("FROM")?;

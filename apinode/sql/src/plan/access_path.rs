@@ -278,7 +278,7 @@ pub(super) fn values_of(
             Expr::In(of, list) if is_column(of) && list.iter().all(Expr::is_constant) => {
                 // A short call such as REPEAT can have a large value. A scan computes them one at a time.
                 let (mut values, mut bytes) = (Vec::with_capacity(list.len()), 0);
-                for expr in list {
+                for expr in list.iter() {
                     let value = evaluate(expr)?;
                     bytes += value.bytes();
                     if bytes > STATEMENT_MAX {

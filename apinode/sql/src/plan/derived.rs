@@ -6,7 +6,7 @@ use twofold_proto::collation::Collator;
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
     operators::{AggregationRole, Block, Bounds, ColumnId, Node, Plan, Recursive},
-    sequence::{aggregate_of, ascending, assigns_variables, in_order},
+    sequence::{aggregate_of, ascending, in_order},
 };
 use crate::{
     bind::{
@@ -39,22 +39,7 @@ impl Signature {
 }
 
 impl Lowering<'_> {
-    /// A source that is not a base table. `scope` and `block` belong to the query that reads it.
-    pub(super) fn derived(
-        &mut self,
-        made: &Made,
-        scope: &mut Scope<'_>,
-        block: &mut Block,
-        purpose: Purpose,
-    ) -> Result<Lowered, SqlError> {
-        match &made.what {
-            What::Parts(parts) if parts.iter().any(|part| assigns_variables(&part.select)) => {
-                self.assigning_table(made, parts, scope, block, purpose)
-            }
-            _ => self.made_rows(made, scope, block, purpose),
-        }
-    }
-
+    /// A source that is not a base table, as a part of its reader's plan.
     pub(super) fn made_rows(
         &mut self,
         made: &Made,
@@ -83,7 +68,8 @@ impl Lowering<'_> {
             What::Recursive(recursive) => self.recursive(recursive, &signature, purpose, scope, block)?,
             What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
                 let outer = self.outer_values(select, scope, block)?;
-                let mut lowered = self.select(select, outer, purpose)?;
+                let mut lowered =
+                    self.repeating(!outer.is_empty(), |this| this.select(select, outer, purpose))?;
                 // MySQL merges such a query into its reader, so a quotient keeps the digits beyond its scale.
                 if !select.is_mergeable() {
                     lowered.output = self.all_converted(lowered.output, &signature);
@@ -216,9 +202,13 @@ impl Lowering<'_> {
     ) -> Result<Operand, SqlError> {
         let purpose = if purpose == Purpose::Sequence { purpose } else { Purpose::Visible };
         let anchor = self.set_operations(&bound.anchor, signature, purpose, scope, block)?;
-        let steps =
-            bound.steps.iter().map(|step| self.operand(step, signature, Purpose::Unordered, scope, block));
-        let steps = steps.collect::<Result<_, _>>()?;
+        let steps = self.repeating(true, |this| {
+            bound
+                .steps
+                .iter()
+                .map(|step| this.operand(step, signature, Purpose::Unordered, scope, block))
+                .collect::<Result<_, _>>()
+        })?;
 
         let recursive = Recursive {
             id: bound.id,

@@ -19,6 +19,8 @@ const DEPTH_MAX: usize = 8;
 
 /// Values of a subquery that data nodes compare a column with.
 const SET_MAX: usize = 256;
+/// The values of an IN, or the branches of an OR. Data nodes try them one by one, and the API node looks values up.
+const ALTERNATIVES_MAX: usize = 1024;
 
 /// How much of a condition the data nodes look at. What they do not is looked at here, of all rows that they send.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -97,7 +99,7 @@ fn condition(
             }
             Ok(pushed)
         }
-        Expr::Any(parts) => {
+        Expr::Any(parts) if parts.len() <= ALTERNATIVES_MAX => {
             let mut list = FilterBuilder::new();
             let mut least = Pushed::All;
             for part in parts {
@@ -172,10 +174,10 @@ fn condition(
             }
             _ => Ok(Pushed::Nothing),
         },
-        Expr::In(of, values) => match &**of {
+        Expr::In(of, values) if values.len() <= ALTERNATIVES_MAX => match &**of {
             Expr::Column(column, _) if values.iter().all(Expr::is_constant) => {
                 let mut list = FilterBuilder::new();
-                for value in values {
+                for value in values.iter() {
                     if comparison(table, *column, Binary::Equal, value, context, &mut list)? != Pushed::All
                         || is_too_large(&list)
                     {

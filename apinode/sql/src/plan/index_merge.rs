@@ -21,6 +21,8 @@ use crate::{
 
 /// An OR with more branches is left to the filter.
 const BRANCHES_MAX: usize = 64;
+/// The ORs of a filter that are tried. Each branch costs an analysis of the whole filter.
+const TRIED_MAX: usize = 8;
 
 /// The scans that replace one.
 pub(super) struct Merge {
@@ -51,12 +53,13 @@ pub(super) fn disjunction(
         };
         own.keys().is_some() || own.candidates().iter().any(is_new)
     };
-    (0..conjuncts.len()).find(|position| match &conjuncts[*position] {
-        Expr::Any(branches) if (2..=BRANCHES_MAX).contains(&branches.len()) => {
-            branches.iter().all(|branch| gains(*position, branch))
-        }
-        _ => false,
-    })
+    let ors = conjuncts.iter().enumerate().filter_map(|(position, part)| match part {
+        Expr::Any(branches) if (2..=BRANCHES_MAX).contains(&branches.len()) => Some((position, branches)),
+        _ => None,
+    });
+    let serves =
+        |(position, branches): &(usize, &Vec<Expr>)| branches.iter().all(|branch| gains(*position, branch));
+    ors.take(TRIED_MAX).find(serves).map(|(position, _)| position)
 }
 
 /// The filter with other conditions in the place of one conjunct.

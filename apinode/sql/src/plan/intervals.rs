@@ -3,7 +3,10 @@
 //! Equalities fix the leading columns, and other conjuncts restrict the next one. An OR yields the union of its branches'
 //! ranges. Ranges that touch are joined, so `a > 1 OR (a = 1 AND b > 2)` becomes one range.
 
-use std::ops::Bound;
+use std::{
+    cell::Cell,
+    ops::{Bound, Deref},
+};
 
 use twofold_proto::{
     index::{EntryRange, truncation},
@@ -25,6 +28,12 @@ use crate::{
 
 /// An OR that is nested deeper than this is left to the filter.
 const DEPTH_MAX: usize = 8;
+/// The conditions and ranges that a derivation may visit, and as many more for each term of its filter. After that, further
+/// conditions are left to the filter, so that the time is linear in the filter's size.
+const STEPS: usize = 4096;
+const STEPS_PER_TERM: usize = 32;
+/// The conditions on one column that are compared with its list of values.
+const VALUE_CONDITIONS_MAX: usize = 64;
 
 /// The settings of a derivation.
 #[derive(Clone, Copy)]
@@ -61,8 +70,42 @@ impl Derivation<'_> {
 
     /// Likewise, among the entries whose leading columns have these values.
     pub fn within(&self, prefix: Vec<Value>, filter: Option<&Expr>) -> Result<Intervals, SqlError> {
-        let position = prefix.len();
-        self.derive(filter.map(Expr::conjuncts).unwrap_or_default(), vec![prefix], position, DEPTH_MAX)
+        let (position, conjuncts) = (prefix.len(), filter.map(Expr::conjuncts).unwrap_or_default());
+        let steps = Cell::new(STEPS + STEPS_PER_TERM * conjuncts.iter().map(terms).sum::<usize>());
+        Search { settings: self, steps }.derive(conjuncts, vec![prefix], position, DEPTH_MAX)
+    }
+}
+
+fn terms(condition: &Expr) -> usize {
+    match condition.split_collated().0 {
+        Expr::All(parts) | Expr::Any(parts) => parts.iter().map(terms).sum(),
+        Expr::In(_, list) => list.len(),
+        _ => 1,
+    }
+}
+
+/// A derivation in progress.
+struct Search<'s> {
+    settings: &'s Derivation<'s>,
+    /// What is left of [`STEPS`].
+    steps: Cell<usize>,
+}
+
+impl<'s> Deref for Search<'s> {
+    type Target = Derivation<'s>;
+
+    fn deref(&self) -> &Derivation<'s> {
+        self.settings
+    }
+}
+
+impl Search<'_> {
+    fn spend(&self, steps: usize) {
+        self.steps.update(|left| left.saturating_sub(steps));
+    }
+
+    fn can_go_on(&self) -> bool {
+        self.steps.get() > 0
     }
 
     /// `prefixes` are the possible values of the columns before `position`.
@@ -73,7 +116,8 @@ impl Derivation<'_> {
         mut position: usize,
         depth: usize,
     ) -> Result<Intervals, SqlError> {
-        let Derivation { table, index, context, .. } = *self;
+        let Derivation { table, index, context, .. } = *self.settings;
+        self.spend(conjuncts.len() + prefixes.len());
         let is_truncated = truncation(&table.schema, index).is_some();
         let (mut fixed, mut in_parts, mut next) = (Vec::new(), Vec::new(), None);
         for column in columns_of(table, index).skip(position) {
@@ -105,7 +149,7 @@ impl Derivation<'_> {
             let ends = self.restrict(&mut found, restrictor, conjuncts, &prefixes)?;
             let following = columns_of(table, index).nth(position + 1).filter(|_| depth > 0 && !is_truncated);
             if following.is_some_and(|column| conjuncts.iter().any(|part| reads_column(part, column))) {
-                for ends in ends {
+                for ends in ends.into_iter().take_while(|_| self.can_go_on()) {
                     let trimmed =
                         without_effects(context, || self.trimmed(&ends, conjuncts, &prefixes, depth - 1));
                     if let Ok(Some(ranges)) = trimmed {
@@ -113,7 +157,7 @@ impl Derivation<'_> {
                     }
                 }
             }
-            for part in conjuncts.iter().filter(|_| depth > 0) {
+            for part in conjuncts.iter().take_while(|_| depth > 0 && self.can_go_on()) {
                 let Expr::Any(branches) = part else { continue };
                 // A row need not evaluate every branch, so only the filter reports their warnings and errors.
                 let either =
@@ -144,7 +188,8 @@ impl Derivation<'_> {
         };
         let entries = |value: &Value| self.whole(&[prefix, std::slice::from_ref(value)].concat());
         let mut sets: Vec<Vec<EntryRange>> = Vec::new();
-        for part in conjuncts.iter().filter(is_relevant).map(std::slice::from_ref) {
+        for part in conjuncts.iter().filter(is_relevant).take(VALUE_CONDITIONS_MAX).map(std::slice::from_ref)
+        {
             sets.extend(
                 restrictor
                     .values(part)?
@@ -199,7 +244,9 @@ impl Derivation<'_> {
     ) -> Result<Vec<Bounds>, SqlError> {
         let ranges_of = |spans: &[Span]| self.ranges(prefixes, spans);
         let (position, mut ends) = (found.columns, Vec::new());
-        for mut restriction in restrictor.restrictions(conjuncts)? {
+        for mut restriction in
+            restrictor.restrictions(conjuncts)?.into_iter().take_while(|_| self.can_go_on())
+        {
             if (self.allows_exclusions || position > 0 || !restriction.is_exclusion)
                 && self.narrow(found, &ranges_of(&restriction.spans))
             {
@@ -253,6 +300,7 @@ impl Derivation<'_> {
 
     /// Keeps only what is also in `others`, unless that needs too many ranges. Returns whether it did.
     fn narrow(&self, found: &mut Intervals, others: &[EntryRange]) -> bool {
+        self.spend(found.ranges.len() + others.len());
         let common = intersection(&found.ranges, others);
         let fits = common.len() <= self.ranges_max;
         if fits {
@@ -260,7 +308,9 @@ impl Derivation<'_> {
         }
         fits
     }
+}
 
+impl Derivation<'_> {
     /// The same entries as ascending ranges that do not overlap. Ranges that touch are joined too, except in a global index, which
     /// looks up each value separately.
     fn united(&self, mut ranges: Vec<EntryRange>) -> Vec<EntryRange> {

@@ -10,7 +10,7 @@ use super::{
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
     index_choice::for_order,
     join_graph::{Equality, Graph, Inputs},
-    operators::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Preference, Scan},
+    operators::{ColumnId, JoinKind, JoinMethod, JoinPushdown, Node, Plan, Preference, Scan},
     optimize::{Optimizer, Want, wish},
     range::columns_of,
     statistics::is_unique,
@@ -369,12 +369,14 @@ impl Optimizer<'_> {
         match search.ordered_by {
             _ if has_range(true) => (JoinMethod::HashRight, hash_right),
             None if has_range(false) => (JoinMethod::HashLeft, hash_left),
+            // A lookup join runs its right input for each chunk, which could break ties in another way each time.
+            Some(_) if breaks_ties(&right.plan) => (JoinMethod::HashRight, hash_right),
             Some(_) if right.rows <= order.rows.max(100.0) && hash_right < hash_left => {
                 (JoinMethod::HashRight, hash_right)
             }
             Some(_) => (JoinMethod::Lookup, hash_left),
             None if hash_right < hash_left => (JoinMethod::HashRight, hash_right),
-            None if restricted.indexed => (JoinMethod::Lookup, hash_left),
+            None if restricted.indexed && !breaks_ties(&right.plan) => (JoinMethod::Lookup, hash_left),
             None => (JoinMethod::HashLeft, hash_left),
         }
     }
@@ -474,4 +476,9 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
     by_index
         .max_by_key(|(_, keys)| keys.len())
         .map(|(index, keys)| JoinPushdown::Colocated { index: Some(index), keys })
+}
+
+fn breaks_ties(plan: &Plan) -> bool {
+    matches!(plan.node, Node::Limit { .. } | Node::Window { .. })
+        || plan.inputs().into_iter().any(breaks_ties)
 }

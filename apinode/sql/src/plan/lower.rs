@@ -11,9 +11,9 @@ use twofold_proto::{
 
 use super::{
     Wish,
-    assigning::Spooled,
     early_stop::keep_dependent_ids,
     first_match,
+    materialized::Spooled,
     nesting::Nesting,
     operators::{
         Aggregation, AggregationRole, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan,
@@ -73,6 +73,8 @@ pub(super) struct Lowering<'p> {
     pub ignores_merged_order: bool,
     pub sequence_keys: SequenceKeys,
     pub spooled: Vec<Spooled>,
+    /// Whether the query that is being translated can run several times.
+    pub is_repeated: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -201,6 +203,15 @@ impl Lowering<'_> {
 
     pub fn new_column(&mut self) -> Result<ColumnId, SqlError> {
         Ok(self.new_columns(1)?[0])
+    }
+
+    /// Translates a query that can run several times if `is_repeated`.
+    pub fn repeating<T>(&mut self, is_repeated: bool, lower: impl FnOnce(&mut Self) -> T) -> T {
+        let was_repeated = self.is_repeated;
+        self.is_repeated |= is_repeated;
+        let lowered = lower(self);
+        self.is_repeated = was_repeated;
+        lowered
     }
 
     pub fn type_of(&self, expr: &Expr) -> SqlType {
@@ -424,6 +435,7 @@ impl Lowering<'_> {
         block.keeps_order = purpose != Purpose::Unordered && block.items.first().is_some_and(is_sorted);
         let conditions = self.conditions(select.filter.as_slice(), scope, &mut block)?;
         block.conditions.extend(conditions);
+        self.restrict_spooled(&block);
         Ok(block)
     }
 
@@ -461,6 +473,7 @@ impl Lowering<'_> {
         let source = &sources.from.sources[position];
         let sequenced = scope.sequenced.iter().position(|(own, _)| *own == position);
         let purpose = if sequenced.is_some() { Purpose::Sequence } else { sources.purpose };
+        let frequency = source.frequency(self.is_repeated);
         let Lowered { mut plan, mut output, sequence } = match &source.rows {
             Rows::Table(table) => {
                 let lock = source.lock.max((sources.locks)(position));
@@ -468,9 +481,9 @@ impl Lowering<'_> {
             }
             // A query in parentheses has no alias.
             Rows::Made(made) if self.ignores_merged_order && !source.alias.is_empty() => {
-                self.derived(&without_merged_order(made), scope, block, purpose)?
+                self.derived(&without_merged_order(made), frequency, scope, block, purpose)?
             }
-            Rows::Made(made) => self.derived(made, scope, block, purpose)?,
+            Rows::Made(made) => self.derived(made, frequency, scope, block, purpose)?,
         };
         if let Some(at) = sequenced {
             scope.sequenced[at].1 =

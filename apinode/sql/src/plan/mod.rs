@@ -1,6 +1,6 @@
 //! Turns a bound statement into a [`operators::Plan`].
 //!
-//! [`statement::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
+//! [`statement::Query`] drives three steps. Lowering (`lower`, `derived`, `materialized`, `subquery`) merges derived tables and turns subqueries into
 //! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
 //! Where the order of a table's rows decides what is stored, `sequence` adds the sorts that give MySQL's.
 //! `resolve` drops unused columns. A scan's access path ([`access_path`], [`range`], [`lookup`]) is chosen when it runs,
@@ -8,7 +8,6 @@
 
 #[doc(hidden)]
 pub mod access_path;
-mod assigning;
 #[doc(hidden)]
 pub mod band_join;
 pub mod change;
@@ -27,6 +26,7 @@ mod join_order;
 mod like_prefix;
 pub mod lookup;
 mod lower;
+mod materialized;
 pub(crate) mod nesting;
 #[doc(hidden)]
 pub mod operators;

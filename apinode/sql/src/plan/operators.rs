@@ -53,7 +53,7 @@ pub enum Node {
         /// See [`Recursive::id`].
         id: usize,
     },
-    /// The rows of a derived table that has run before the statement.
+    /// The rows of a derived table that runs once for the statement.
     Spooled {
         /// See [`Subquery::slot`].
         slot: usize,

@@ -51,6 +51,8 @@ pub(super) struct Optimizer<'o> {
     pub uses_statistics: bool,
     /// How many more inputs may be optimized a second time. Without a limit, nested ones would take exponential time.
     pub second_passes: usize,
+    /// The estimates for [`Node::Spooled`], by slot.
+    pub spooled_rows: BTreeMap<usize, f64>,
     /// The tables seen so far, by the ID of their first column.
     tables: BTreeMap<ColumnId, Arc<TableStatistics>>,
     sequence_keys: SequenceKeys,
@@ -123,6 +125,7 @@ impl<'o> Optimizer<'o> {
             slots,
             uses_statistics: false,
             second_passes: 64,
+            spooled_rows: BTreeMap::new(),
             tables: BTreeMap::new(),
             sequence_keys,
         }
@@ -149,7 +152,11 @@ impl<'o> Optimizer<'o> {
             }
             Node::Scan(_) => return self.scan(plan, conditions, want),
             Node::Single => Estimate::of(1.0),
-            Node::Previous { .. } | Node::Spooled { .. } | Node::Json { .. } => Estimate::of(10.0),
+            Node::Previous { .. } | Node::Json { .. } => Estimate::of(10.0),
+            Node::Spooled { slot } => {
+                let rows = self.spooled_rows.get(slot).copied().unwrap_or(UNKNOWN_ROWS);
+                Estimate { cost: rows * HANDLE_ROW, ..Estimate::of(rows) }
+            }
             Node::System { filter, .. } => {
                 let first = plan.columns.first().copied().unwrap_or_default();
                 let local = |condition: Expr| {

@@ -71,7 +71,7 @@ pub(crate) fn uses_variables(expr: &Expr) -> bool {
 }
 
 /// Whether a query itself assigns user variables.
-pub(super) fn assigns_variables(select: &Select) -> bool {
+pub(crate) fn assigns_variables(select: &Select) -> bool {
     let aggregates = select.group.iter().flat_map(|group| &group.aggregates);
     let arguments = aggregates.filter_map(|aggregate| aggregate.argument.as_ref());
     select.output.iter().map(|output| &output.expr).chain(&select.filter).chain(arguments).any(Expr::assigns)
@@ -85,7 +85,7 @@ pub(crate) fn follows_input(aggregate: &Aggregate) -> bool {
 }
 
 /// Whether the values of a query's rows depend on the order in which it reads its tables.
-pub(super) fn values_follow_input(select: &Select) -> bool {
+pub(crate) fn values_follow_input(select: &Select) -> bool {
     // Of equal texts, DISTINCT keeps the first spelling.
     let mut collations = select.distinct.iter().flatten().zip(&select.output);
     collations.any(|(collation, output)| !collation.is_binary() && output.expr.bound_type().is_text())

@@ -191,7 +191,7 @@ impl Restrictor<'_> {
                 exclude(below.zip(above).map(|(below, above)| [below, above].concat()));
             }
             Expr::In(of, list) if self.is_column(of) && list.len() <= EXCLUDED_VALUES_MAX => {
-                for value in list {
+                for value in list.iter() {
                     exclude(self.spans(Comparison::NotEqual, value)?);
                 }
             }

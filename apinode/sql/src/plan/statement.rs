@@ -6,8 +6,8 @@ use twofold_expr::key::Fold;
 use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
 
 use super::{
-    assigning::Spooled,
     lower::{Lowered, Lowering, Purpose, Scope},
+    materialized::Spooled,
     nesting::{Deletion, Nesting, is_transparent},
     operators::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
     optimize::{Facts, Optimizer},
@@ -144,6 +144,7 @@ impl Query {
             ignores_merged_order: matches!(statement, Statement::Insert(_)),
             sequence_keys: SequenceKeys::default(),
             spooled: Vec::new(),
+            is_repeated: false,
         };
         let (mut targets, mut immediate_targets) = (Vec::new(), 0);
         let mut upsert_inputs = Vec::new();
@@ -294,23 +295,28 @@ impl Query {
         let mut optimizer =
             Optimizer::new(facts, context, self.slots, std::mem::take(&mut self.sequence_keys));
         let mut hoisting = facts.calls_functions.then(|| Hoisting::new(context.parameters));
-        let mut finish = |plan: &mut Plan, columns: &[ColumnId], rows: Option<f64>| {
-            let mut optimized = optimizer.optimize_root(std::mem::replace(plan, Node::Single.into()), rows);
-            hoisting.iter_mut().for_each(|hoisting| hoisting.apply(&mut optimized));
-            *plan = resolve_exactly(optimized, columns)?;
-            Ok::<_, SqlError>(())
-        };
+        let mut finish =
+            |optimizer: &mut Optimizer<'_>, plan: &mut Plan, columns: &[ColumnId], rows: Option<f64>| {
+                let mut optimized =
+                    optimizer.optimize_root(std::mem::replace(plan, Node::Single.into()), rows);
+                let estimate = optimized.rows;
+                hoisting.iter_mut().for_each(|hoisting| hoisting.apply(&mut optimized));
+                *plan = resolve_exactly(optimized, columns)?;
+                Ok::<_, SqlError>(estimate)
+            };
         for subquery in &mut self.subqueries {
             match self.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
-                Some(spooled) => finish(&mut subquery.plan, &spooled.columns, None)?,
-                None => finish(
-                    &mut subquery.plan,
-                    subquery.value.as_slice(),
-                    subquery.value.is_none().then_some(1.0),
-                )?,
+                Some(spooled) => {
+                    let rows = finish(&mut optimizer, &mut subquery.plan, &spooled.columns, None)?;
+                    optimizer.spooled_rows.extend(rows.map(|rows| (subquery.slot, rows)));
+                }
+                None => {
+                    let rows = subquery.value.is_none().then_some(1.0);
+                    finish(&mut optimizer, &mut subquery.plan, subquery.value.as_slice(), rows)?;
+                }
             }
         }
-        finish(&mut self.root, &self.columns, None)?;
+        finish(&mut optimizer, &mut self.root, &self.columns, None)?;
         self.slots = optimizer.slots;
         let (mut scans, mut repeats, mut discards) = (0, false, false);
         self.root.each_node(&mut |plan| match &plan.node {

@@ -145,7 +145,9 @@ impl Lowering<'_> {
             Answer::Set => Purpose::Unordered,
         };
         let outer = self.outer_values(&subquery.select, scope, block)?;
-        self.select(&subquery.select, outer, purpose)
+        self.repeating(subquery.varies || !outer.is_empty(), |this| {
+            this.select(&subquery.select, outer, purpose)
+        })
     }
 
     /// Translates a condition that must hold. Returns what is left of it to test.

@@ -211,6 +211,7 @@ impl Translator<'_> {
             || extras.row_checks.is_some()
             || extras.is_evaluation
             || extras.ignores
+            || extras.has_variable_hints
         {
             return None;
         }

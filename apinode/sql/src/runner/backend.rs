@@ -373,6 +373,10 @@ impl Backend for Runner {
         Box::pin(counters::reserve(self.handle(), table, count))
     }
 
+    fn forced_id(&self) -> Option<u64> {
+        self.session.forced_id.filter(|_| self.substatement().is_none())
+    }
+
     fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>> {
         Box::pin(counters::reserve_row_ids(self.handle(), count))
     }

@@ -42,6 +42,7 @@ mod table_locks;
 mod tasks;
 mod thread;
 mod time_limit;
+mod tracking;
 mod transaction;
 mod user_locks;
 

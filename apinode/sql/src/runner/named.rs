@@ -99,6 +99,7 @@ impl Runner {
                 known
                     .statements
                     .close(known.numbers.remove(&key).ok_or_else(|| unknown("DEALLOCATE PREPARE"))?);
+                self.note_change();
                 return Ok(None);
             }
             Action::Prepare(text) => text,
@@ -112,6 +113,7 @@ impl Runner {
         let parsed = known.statements.get(number, "PREPARE")?.parsed.clone();
         self.bind(&parsed, &[]).await.inspect_err(|_| known.statements.close(number))?;
         known.numbers.insert(key, number);
+        self.note_change();
         Ok(None)
     }
 }

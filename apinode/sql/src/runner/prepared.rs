@@ -7,9 +7,10 @@ use twofold_cluster_client::request::CatalogVersion;
 use super::{Counter, Digest, Presence, Runner, cursor::Cursor};
 use crate::{
     bind::PlaceholderTypes,
+    budget::Kept,
     error::{SqlError, codes},
     exec::statement::Compiled,
-    parse::{Parsed, Syntax, parse_in, text},
+    parse::{Parsed, Syntax, text},
     session::{BindScope, PACKET_MAX},
     wire::command::Parameters,
 };
@@ -33,6 +34,7 @@ pub struct Prepared {
     /// Why a value that was sent ahead is incomplete. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports it.
     pub late_error: Option<SqlError>,
     _counted: Counted,
+    _memory: Kept,
 }
 
 /// Keeps a statement in `Prepared_stmt_count`, however its session ends.
@@ -71,6 +73,8 @@ pub struct PreparedStatements {
     by_number: BTreeMap<u32, Prepared>,
     last: u32,
     bytes: usize,
+    /// The budget that the statements share.
+    memory: Option<Kept>,
 }
 
 impl PreparedStatements {
@@ -94,7 +98,10 @@ impl PreparedStatements {
             );
             return Err(SqlError::new(codes::TOO_MANY_PREPARED, text));
         }
-        let parsed = Rc::new(parse_in(&statement, session.sql_mode)?);
+        let parsed = Rc::new(runner.parse(&statement)?.0);
+        let mut memory =
+            self.memory.get_or_insert_with(|| Kept::with_limit(runner.share.clone(), usize::MAX)).another();
+        memory.more(if session.is_replica { 0 } else { parsed.bytes })?;
         if matches!(parsed.statement, Syntax::Load(_)) {
             let text = "This command is not supported in the prepared statement protocol yet";
             return Err(SqlError::new(codes::NOT_PREPARABLE, text));
@@ -118,6 +125,7 @@ impl PreparedStatements {
             cursor: None,
             late_error: None,
             _counted: Counted::new(runner.presence.clone()),
+            _memory: memory,
         };
         self.by_number.insert(self.last, prepared);
         Ok(self.last)
@@ -159,6 +167,6 @@ impl PreparedStatements {
     /// Forgets all.
     pub fn clear(&mut self) {
         self.by_number.clear();
-        self.bytes = 0;
+        (self.bytes, self.memory) = (0, None);
     }
 }

@@ -45,6 +45,7 @@ use crate::{
     session::{Identity, OWN_DATABASE, Session},
     sql_mode::SqlMode,
     value::Datum,
+    wire::compression::Algorithm,
     wire::{result::Done, status},
 };
 
@@ -85,10 +86,16 @@ pub struct Runner {
     pub found_rows: bool,
     /// Version and cipher of TLS.
     pub cipher: Option<[String; 2]>,
+    /// The compression of its connection.
+    pub compression: Option<Algorithm>,
+    /// Set if the client understands session state tracking.
+    pub(super) tracker: Option<Box<super::tracking::Tracker>>,
     /// When all that it does has to be done, if its client has said so.
     pub deadline: Option<Time>,
     /// When the running SELECT exceeds `max_execution_time`.
     pub(super) time_limit: Option<Time>,
+    /// The session's counters at its last FLUSH STATUS.
+    pub(super) flushed_counts: Option<Box<super::Counts>>,
     /// When the running statement last let the thread's other connections run.
     pub(super) yielded: Time,
     /// The latest system restart when the running statement began, or 0 if none was known.
@@ -125,8 +132,11 @@ impl Runner {
             last_pass_rows: LAST_PASS_ROWS,
             found_rows: false,
             cipher: None,
+            compression: None,
+            tracker: None,
             deadline: None,
             time_limit: None,
+            flushed_counts: None,
             yielded,
             began_after: 0,
             user_locks: UserLocks::default(),
@@ -220,6 +230,7 @@ impl Runner {
         self.release_user_locks().await;
         self.named = NamedStatements::default();
         self.temporary = TemporaryTables::default();
+        self.tracker = self.tracker.take().map(|_| Box::default());
         let has_globals = self.session.has_globals();
         self.session = self.session.with_defaults();
         if has_globals {
@@ -339,6 +350,9 @@ impl Runner {
             (Ok(_), Statement::Show(_)) if !told => self.session.found_rows = output.rows,
             _ => {}
         }
+        if matches!(**statement, Statement::Insert(_) | Statement::Load(_)) && self.substatement().is_none() {
+            self.session.forced_id = None;
+        }
         self.session.last_insert_id = insert_id.get().unwrap_or(self.session.last_insert_id);
         let mut warnings = context.warnings.into_inner();
         if !self.session.records_notes() {
@@ -366,6 +380,7 @@ impl Runner {
         }
         output.warnings = if told { 0 } else { self.session.warnings.told() };
         self.transaction.discard_if_ended();
+        self.note_statement(statement, matches!(result, Ok(Outcome::Rows)));
         result
     }
 
@@ -488,6 +503,7 @@ impl Runner {
         define::check_database(self.handle(), name).await?;
         self.session.set_database_collator(define::database_collation(self.handle(), name).await?);
         self.session.database = Some(name.to_owned());
+        self.note_database();
         Ok(())
     }
 
@@ -515,6 +531,10 @@ impl Runner {
             }
             return Err(error);
         }
+        settings
+            .iter()
+            .filter(|setting| !is_global_setting(setting))
+            .for_each(|setting| self.note_setting(setting));
         self.transaction.set_durability(self.session.durability);
         if self.session.autocommit && !autocommit {
             self.commit().await?;

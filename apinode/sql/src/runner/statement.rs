@@ -19,11 +19,17 @@ use super::{
 };
 use crate::{
     bind::{Binder, ImplicitCommit, TableName, Transaction, purge_in_progress, tree::Statement},
+    budget::Kept,
     charset::Charset,
     error::{SqlError, codes},
     exec::{Pending, statement::Compiled},
-    parse::{Parsed, named::is_named, parse, parse_in, template::Template},
-    session::Isolation,
+    parse::{
+        Parsed, Scanner, hint,
+        named::is_named,
+        parse_in, parse_within,
+        template::{self, Template},
+    },
+    session::{Isolation, hints::Hinted},
     value::Datum,
 };
 
@@ -131,6 +137,50 @@ impl Runner {
             return Err(error.into());
         }
         self.update_settings(running.began).await;
+        let hinted = self.apply_hints(&source).inspect_err(|error| {
+            self.session.warnings = error_warnings(error);
+            running.end = Some(Err(error.clone()));
+        })?;
+        let result = self.attempts(source, parameters, running, output).await;
+        if let Some(hinted) = hinted {
+            self.session.end_hints(hinted);
+            output.warnings = self.session.warnings.told();
+        }
+        result
+    }
+
+    /// Parses a client's statement, and reserves the memory for running it unless it is short. COMMIT and KILL therefore work
+    /// without free memory. Appliers are not charged either, because they cannot skip a statement.
+    pub(super) fn parse(&self, text: &str) -> Result<(Parsed, Option<Kept>), SqlError> {
+        if text.len() <= template::TEXT_MAX || self.session.is_internal() || self.session.is_replica {
+            return Ok((parse_in(text, self.session.sql_mode)?, None));
+        }
+        let mut memory = Kept::with_limit(self.share.clone(), usize::MAX);
+        let parsed = parse_within(text, self.session.sql_mode, memory.free())?;
+        memory.more(parsed.bytes)?;
+        Ok((parsed, Some(memory)))
+    }
+
+    /// Applies the statement's SET_VAR hints, if it has any. They can change how it is bound.
+    fn apply_hints(&mut self, source: &Source<'_>) -> Result<Option<Hinted>, SqlError> {
+        let hints = match source {
+            Source::Text(text) if hint::may_be_in(text) => {
+                &self.parse(text).map(|(parsed, _)| parsed.variable_hints).unwrap_or_default()
+            }
+            Source::Text(_) => return Ok(None),
+            Source::Prepared(prepared) => &prepared.parsed.variable_hints,
+        };
+        (!hints.is_empty()).then(|| self.session.apply_hints(hints)).transpose()
+    }
+
+    /// Binds and runs a statement, as often as its tables change under it.
+    async fn attempts(
+        &mut self,
+        mut source: Source<'_>,
+        parameters: &[Datum],
+        running: &mut Executed,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
         let (version, in_transaction) = (self.version(), self.transaction.is_open());
         let mut attempt = Attempt::new(version, in_transaction, self);
         let template = match &source {
@@ -259,8 +309,14 @@ impl Runner {
                 let is_reusable = types.is_some();
                 let digest = Digest::new(self.session.database.clone(), text, &parsed);
                 let types = types.unwrap_or_default().into();
-                let plan =
-                    Plan { version, placeholders: values.len(), types, statement: Some(statement), digest };
+                let plan = Plan {
+                    version,
+                    placeholders: values.len(),
+                    types,
+                    statement: Some(statement),
+                    digest,
+                    bytes: parsed.bytes,
+                };
                 if (is_reusable || !compared.is_empty()) && self.may_share(text, values) {
                     // A statement for one execution can hold the values of user variables, and their memory charge.
                     let kept =
@@ -294,11 +350,12 @@ impl Runner {
                     return Ok(statement);
                 }
                 self.count(Counter::PlanCacheMisses);
-                let parsed = parse_in(text, self.session.sql_mode)?;
+                let (parsed, memory) = self.parse(text)?;
                 let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind_to_run(&parsed, values).await?;
+                statement.memory.replace(memory);
                 if let Some(types) = keep.filter(|_| self.may_share(text, values)) {
                     let plan = Plan {
                         version,
@@ -306,6 +363,7 @@ impl Runner {
                         types: types.into(),
                         statement: Some(statement.clone()),
                         digest,
+                        bytes: parsed.bytes,
                     };
                     self.thread.keep_plan((self.session.bind_scope(), false, text), plan);
                 }
@@ -499,14 +557,14 @@ fn check_values(placeholders: usize, values: usize) -> Result<(), SqlError> {
 /// How many of the values that several statements are given each of them takes.
 ///
 /// # Errors
-/// 1064 if they are more or fewer than the placeholders, or one of the statements is none.
+/// 1064 if they are more or fewer than the placeholders.
 pub fn shares(statements: &[String], values: usize) -> Result<Vec<usize>, SqlError> {
     // What is wrong with one alone is found when it runs.
     if values == 0 || statements.len() == 1 {
         return Ok(vec![values; statements.len()]);
     }
-    let placeholders = |text: &String| Ok(parse(text)?.placeholders());
-    let shares = statements.iter().map(placeholders).collect::<Result<Vec<_>, SqlError>>()?;
+    let placeholders = |text: &String| Scanner::of(text).tokens().filter(|token| token.is("?")).count();
+    let shares: Vec<usize> = statements.iter().map(placeholders).collect();
     check_values(shares.iter().sum(), values)?;
     Ok(shares)
 }

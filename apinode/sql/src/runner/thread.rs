@@ -37,6 +37,8 @@ pub(super) type PlanKey<'k> = (BindScope, bool, &'k str);
 pub struct NodeSettings {
     /// The default memory limit of one statement, in bytes.
     pub query_memory: usize,
+    /// The limit of the plans that a thread keeps, in bytes.
+    pub plan_memory: usize,
     /// The system variables that describe the node.
     pub variables: Arc<[(&'static str, Datum)]>,
     /// Distinguishes this process from other API nodes in the rows of user locks.
@@ -56,6 +58,8 @@ pub(super) struct Plan {
     /// `None` for a template whose statements must each be bound as they were written.
     pub statement: Option<Rc<Compiled>>,
     pub digest: Rc<Digest>,
+    /// See [`Parsed::bytes`](crate::parse::Parsed::bytes).
+    pub bytes: usize,
 }
 
 /// The host and the caches of one thread's sessions.
@@ -64,6 +68,8 @@ pub struct Thread {
     pub(super) node: NodeSettings,
     /// By their [`PlanKey`], with the parts first that are cheap to compare.
     plans: RefCell<BTreeMap<(usize, String, bool, BindScope), Plan>>,
+    /// The bytes of the plans that were added since they were last cleared.
+    plan_bytes: Cell<usize>,
     pub(super) templates: RefCell<TemplateCache>,
     /// The entry tables of unique indexes.
     entry_tables: RefCell<BTreeMap<IndexId, (Index, Rc<Schema>)>>,
@@ -83,6 +89,7 @@ impl Thread {
             handle: Handle::new(host),
             node,
             plans: RefCell::default(),
+            plan_bytes: Cell::new(0),
             templates: RefCell::default(),
             entry_tables: RefCell::default(),
             retained_plans: RefCell::default(),
@@ -119,11 +126,15 @@ impl Thread {
             return;
         }
         let mut plans = self.plans.borrow_mut();
-        if plans.len() >= PLANS_MAX {
+        if plans.len() >= PLANS_MAX || self.plan_bytes.get() > self.node.plan_memory {
             // Who has so many different texts gains nothing from keeping them.
             plans.clear();
+            self.plan_bytes.set(0);
         }
-        plans.insert((text.len(), text.to_owned(), is_template, scope), plan);
+        let bytes = plan.bytes;
+        if plans.insert((text.len(), text.to_owned(), is_template, scope), plan).is_none() {
+            self.plan_bytes.update(|sum| sum + bytes);
+        }
     }
 
     /// See [`Backend::entry_table`](crate::exec::backend::Backend::entry_table).

@@ -22,6 +22,8 @@ pub(super) enum Settable {
     Inert,
     /// To one of these words.
     Words(&'static [&'static str]),
+    /// To any text.
+    Any,
 }
 
 #[derive(Clone, Copy)]
@@ -47,7 +49,7 @@ impl Initial {
 }
 
 use Initial::{Flag, Null, Number, Text, Unlimited};
-use Settable::{Inert, No, Range, Same, Switch, Words};
+use Settable::{Any, Inert, No, Range, Same, Switch, Words};
 
 /// The longest timeout and the defaults, in seconds.
 pub(super) const YEAR: u64 = 31_536_000;
@@ -57,6 +59,8 @@ pub(super) const WRITE_TIMEOUT: u64 = 60;
 /// The defaults of `cte_max_recursion_depth` and `group_concat_max_len`.
 pub(super) const RECURSION_DEPTH: u64 = 1000;
 pub(super) const GROUP_CONCAT_BYTES: u64 = 1024;
+const TRACKED_VARIABLES: &str =
+    "time_zone,autocommit,character_set_client,character_set_results,character_set_connection";
 
 /// By name, ascending.
 pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
@@ -129,6 +133,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("innodb_strict_mode", Flag(true), Switch),
     ("innodb_table_locks", Flag(true), Same),
     // Only the global value matters: it is an interactive client's first `wait_timeout`.
+    ("insert_id", Number(0), No),
     ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("join_buffer_size", Number(262144), Inert),
     ("key_buffer_size", Number(0), No),
@@ -184,11 +189,11 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     // No statement reads or writes a file on the server.
     ("secure_file_priv", Null, No),
     ("server_id", Number(0), No),
-    ("session_track_gtids", Text("OFF"), Same),
-    ("session_track_schema", Flag(false), Same),
-    ("session_track_state_change", Flag(false), Same),
-    ("session_track_system_variables", Text(""), Same),
-    ("session_track_transaction_info", Text("OFF"), Same),
+    ("session_track_gtids", Text("OFF"), Words(&["off", "own_gtid", "all_gtids"])),
+    ("session_track_schema", Flag(true), Switch),
+    ("session_track_state_change", Flag(false), Switch),
+    ("session_track_system_variables", Text(TRACKED_VARIABLES), Any),
+    ("session_track_transaction_info", Text("OFF"), Words(&["off", "state", "characteristics"])),
     // There are no secondary engines and no generated primary keys.
     ("show_create_table_skip_secondary_engine", Flag(false), Switch),
     ("show_gipk_in_create_table_and_information_schema", Flag(true), Switch),

@@ -9,7 +9,7 @@ use super::{
     Charsets, FunctionSettings, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
     registry::{
         Initial,
-        Settable::{Inert, No, Range, Same, Switch, Words},
+        Settable::{Any, Inert, No, Range, Same, Switch, Words},
         VARIABLES, YEAR, known,
     },
 };
@@ -79,6 +79,7 @@ impl Session {
             _ if let Some(value) = self.binary_log.and_then(|log| self.log_variable(log, name)) => value,
             "durability" => self.durability.map_or("DEFAULT", Durability::keyword).into(),
             "last_insert_id" | "identity" => Datum::UInt(self.last_insert_id),
+            "insert_id" => Datum::UInt(self.forced_id.unwrap_or(0)),
             "pseudo_thread_id" => Datum::UInt(self.connection.into()),
             "warning_count" => Datum::UInt(self.warnings.count as u64),
             "error_count" => Datum::UInt(
@@ -145,16 +146,12 @@ impl Session {
 
     /// The rows of SHOW VARIABLES: names and values as text.
     pub fn shown_variables(&self) -> Vec<(&'static str, String)> {
-        let shown = |(name, value): (&'static str, Datum)| {
-            let is_flag = matches!(name, "autocommit" | "require_secure_transport" | "transaction_read_only")
-                || matches!(known(name), Ok((_, Initial::Flag(_), _)));
-            match value {
-                Datum::Null => (name, String::new()),
-                _ if is_flag => (name, if value == Datum::Int(1) { "ON" } else { "OFF" }.to_owned()),
-                _ => (name, value.text()),
-            }
-        };
-        self.variables().into_iter().map(shown).collect()
+        self.variables().into_iter().map(|(name, value)| (name, shown(name, &value))).collect()
+    }
+
+    /// The value of one row of SHOW VARIABLES; empty if there is no such variable.
+    pub(crate) fn shown_variable(&self, name: &str) -> String {
+        shown(name, &self.variable(name).unwrap_or_default())
     }
 
     /// Sets a variable of the session; `None`: to its global value. What has no effect is warned of.
@@ -191,6 +188,12 @@ impl Session {
                     warn(context, codes::NOT_SUPPORTED, text.into());
                 }
             },
+            // The log's writer assigns a GTID only after the client has its answer.
+            "session_track_gtids"
+                if self.binary_log.is_some() && value.is_some_and(|value| switch(value) != Some(false)) =>
+            {
+                return Err(SqlError::not_supported("session_track_gtids while the binary log is enabled"));
+            }
             REPLICA => {
                 self.require(Privilege::Super)?;
                 if self.cluster_version < ClusterVersion::V18 {
@@ -224,6 +227,10 @@ impl Session {
                 }
                 Some((value, _)) => return Err(wrong(value)),
             },
+            "insert_id" => {
+                let id = value.map(|value| clamped(&name, value, 0, u64::MAX, context)).transpose()?;
+                self.forced_id = id.and_then(|id| u64::try_from(id.to_i128()?).ok()).filter(|id| *id > 0);
+            }
             "lc_time_names" => {
                 self.locale = value.map(Locale::find).transpose()?.filter(|locale| !locale.is_default())
             }
@@ -280,6 +287,9 @@ impl Session {
                         return Err(SqlError::new(codes::READ_ONLY_VARIABLE, text));
                     }
                     (_, None) => None,
+                    (Any, Some(value)) => {
+                        Some(Datum::Text(if value.is_null() { String::new() } else { value.text() }))
+                    }
                     (Switch, _) => Some(flag(value, true)?.into()),
                     (Range(least, most), Some(value)) => Some(clamped(known, value, least, most, context)?),
                     (Words(words), Some(value)) if words.contains(&value.text().to_lowercase().as_str()) => {
@@ -362,6 +372,17 @@ impl Session {
             );
         }
         Ok(())
+    }
+}
+
+fn shown(name: &str, value: &Datum) -> String {
+    let is_flag =
+        matches!(name, "autocommit" | "require_secure_transport" | "transaction_read_only" | "tx_read_only")
+            || matches!(known(name), Ok((_, Initial::Flag(_), _)));
+    match value {
+        Datum::Null => String::new(),
+        _ if is_flag => if *value == Datum::Int(1) { "ON" } else { "OFF" }.to_owned(),
+        _ => value.text(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{
     capability, collation,
+    compression::Algorithm,
     packet::{Packets, Payload, Put, malformed},
     password::{Method, NONCE},
 };
@@ -75,6 +76,8 @@ pub struct Login {
     pub method: Option<Method>,
     /// The number of the collation that it wants. Higher numbers than 255 are all of utf8mb4, and read as 255.
     pub collation: u8,
+    /// The compression that begins after the login.
+    pub compression: Option<Algorithm>,
 }
 
 impl Login {
@@ -103,8 +106,8 @@ impl Login {
         let has_database = capabilities & capability::CONNECT_WITH_DB != 0;
         let database = if has_database { text(payload.until_zero(), collation)? } else { String::new() };
         let method = method(capabilities, &mut payload);
-        // What may follow are attributes of the client, which nobody needs.
-        Ok(Login { capabilities, user, answer: answer.to_vec(), database, method, collation })
+        let compression = compression(capabilities, payload)?;
+        Ok(Login { capabilities, user, answer: answer.to_vec(), database, method, collation, compression })
     }
 
     /// Reads what follows the byte of COM_CHANGE_USER, of a client that can do this.
@@ -119,7 +122,7 @@ impl Login {
         let collation = if payload.0.len() >= 2 { payload.u16()?.try_into().unwrap_or(u8::MAX) } else { 0 };
         let (user, database) = (text(user, collation)?, text(database, collation)?);
         let method = method(capabilities, &mut payload);
-        Ok(Login { capabilities, user, answer, database, method, collation })
+        Ok(Login { capabilities, user, answer, database, method, collation, compression: None })
     }
 
     /// Whether it shows no password: some say so by a zero byte.
@@ -131,6 +134,22 @@ impl Login {
 fn text(bytes: &[u8], collation: u8) -> Result<String, SqlError> {
     let charset = Charset::from_id(collation.into()).unwrap_or_default();
     charset.decode(bytes).map(String::from).ok_or_else(malformed)
+}
+
+/// Reads the end of a login. As in MySQL, zlib wins if the client offers both.
+fn compression(capabilities: u32, mut rest: Payload<'_>) -> Result<Option<Algorithm>, SqlError> {
+    if capabilities & capability::COMPRESS != 0 || capabilities & capability::ZSTD == 0 {
+        return Ok((capabilities & capability::COMPRESS != 0).then_some(Algorithm::Zlib));
+    }
+    if capabilities & capability::CONNECT_ATTRS != 0 {
+        rest.string()?;
+    }
+    match rest.u8()? {
+        level @ 1..=22 => Ok(Some(Algorithm::Zstd(level))),
+        level => {
+            Err(SqlError::new(codes::BAD_HANDSHAKE, format!("Bad handshake: zstd has no level {level}")))
+        }
+    }
 }
 
 fn short_string<'a>(payload: &mut Payload<'a>) -> Result<&'a [u8], SqlError> {

@@ -3,6 +3,7 @@
 //! Facts are from the protocol's public description (MySQL's «Client/Server Protocol» pages, MariaDB's «Clients & Servers»).
 
 pub mod command;
+pub mod compression;
 pub mod handshake;
 pub mod packet;
 pub mod password;
@@ -14,6 +15,8 @@ pub mod capability {
     pub const FOUND_ROWS: u32 = 1 << 1;
     /// The handshake may name a database.
     pub const CONNECT_WITH_DB: u32 = 1 << 3;
+    /// Packets travel in frames that are compressed with zlib.
+    pub const COMPRESS: u32 = 1 << 5;
     /// The client sends files for LOAD DATA LOCAL.
     pub const LOCAL_FILES: u32 = 1 << 7;
     /// The handshake and all after it have the layout of MySQL 4.1.
@@ -36,8 +39,12 @@ pub mod capability {
     pub const CONNECT_ATTRS: u32 = 1 << 20;
     /// The scrambled password has a length of LEB kind.
     pub const PLUGIN_AUTH_LENENC: u32 = 1 << 21;
+    /// An OK can list changes of the session's state.
+    pub const SESSION_TRACK: u32 = 1 << 23;
     /// Results end with an OK instead of an EOF.
     pub const DEPRECATE_EOF: u32 = 1 << 24;
+    /// Like [`COMPRESS`], with zstd. The handshake ends with the level.
+    pub const ZSTD: u32 = 1 << 26;
 
     /// What this server offers: the above, and long passwords (1), long flags (4), ODBC (64), spaces after function
     /// names (256), interactive clients (1024) and transactions (8192).
@@ -52,6 +59,9 @@ pub mod capability {
         | CONNECT_ATTRS
         | PLUGIN_AUTH_LENENC
         | DEPRECATE_EOF
+        | COMPRESS
+        | ZSTD
+        | SESSION_TRACK
         | 1
         | 1 << 2
         | 1 << 6
@@ -80,6 +90,8 @@ pub mod status {
     pub const OUT_PARAMETERS: u16 = 1 << 12;
     /// The open transaction is read-only.
     pub const IN_READ_ONLY_TRANSACTION: u16 = 1 << 13;
+    /// The OK lists changes of the session's state.
+    pub const SESSION_STATE_CHANGED: u16 = 1 << 14;
 }
 
 /// Flags of a column definition.

@@ -1,7 +1,8 @@
 //! Packets: a length of 3 bytes, a number of one byte, and the payload. A payload of 2^24 − 1 bytes goes on in the next packet.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
+use super::compression::{Algorithm, Frames};
 use crate::{
     charset::{Charset, Encoding},
     error::{SqlError, codes},
@@ -29,6 +30,8 @@ pub struct Packets {
     times_sent: u64,
     /// Where the packet that is being written begins.
     unfinished: Option<usize>,
+    /// Set if the connection is compressed.
+    frames: Option<Box<Frames>>,
     /// The character set of text in the output; `None` leaves it unconverted.
     pub encoding: Option<Encoding>,
 }
@@ -52,6 +55,7 @@ impl Packets {
             sequence: 0,
             times_sent: 0,
             unfinished: None,
+            frames: None,
             most,
             encoding: Some(Encoding::default()),
         }
@@ -67,14 +71,29 @@ impl Packets {
         self.most = most;
     }
 
+    /// Switches both directions to the compressed protocol.
+    pub fn compress(&mut self, algorithm: Algorithm) {
+        self.frames = Some(Box::new(Frames::new(algorithm, std::mem::take(&mut self.input))));
+    }
+
     /// Where to append what has come.
     pub fn input(&mut self) -> &mut Vec<u8> {
-        &mut self.input
+        self.frames.as_mut().map_or(&mut self.input, |frames| &mut frames.input)
+    }
+
+    /// Passes the next compressed frame on to [`Packets::take`], or returns `false` if there is none.
+    /// The caller first pays for it, as part of [`Packets::input_capacity`].
+    ///
+    /// # Errors
+    /// 1157 for a damaged frame. The connection cannot go on then.
+    pub fn decompress(&mut self) -> Result<bool, SqlError> {
+        self.frames.as_mut().map_or(Ok(false), |frames| frames.unpack(&mut self.input))
     }
 
     /// A command is expected: numbers begin anew.
     pub fn begin(&mut self) {
         self.sequence = 0;
+        self.frames.iter_mut().for_each(|frames| frames.sequence = 0);
     }
 
     /// The next payload, once all of it has come.
@@ -92,12 +111,13 @@ impl Packets {
                 let text = format!("Got a packet bigger than 'max_allowed_packet' bytes ({})", self.most);
                 return Err(SqlError::new(codes::PACKET_TOO_LARGE, text));
             }
-            if sequence != self.sequence {
+            // Clients number the packets within frames in different ways, and MySQL ignores those numbers.
+            if sequence != self.sequence && self.frames.is_none() {
                 let text = format!("Got packets out of order: {sequence} instead of {}", self.sequence);
                 return Err(SqlError::new(codes::PACKETS_OUT_OF_ORDER, text));
             }
             let Some(payload) = rest.get(HEADER..HEADER + length) else { break };
-            self.sequence = self.sequence.wrapping_add(1);
+            self.sequence = self.frames.as_ref().map_or(sequence.wrapping_add(1), |frames| frames.sequence);
             match self.parts.is_empty() {
                 true => self.parts = payload.to_vec(),
                 false => self.parts.extend_from_slice(payload),
@@ -127,13 +147,16 @@ impl Packets {
 
     /// Whether all that has come was taken.
     pub fn is_drained(&self) -> bool {
-        self.input.is_empty() && self.parts.is_empty()
+        self.input.is_empty()
+            && self.parts.is_empty()
+            && self.frames.as_ref().is_none_or(|frames| frames.input.is_empty())
     }
 
     /// The memory of the input that has not been taken, in bytes.
     #[doc(hidden)]
     pub fn input_capacity(&self) -> usize {
-        self.input.capacity() + self.parts.capacity()
+        let frames = self.frames.as_ref().map_or(0, |frames| frames.input.capacity() + frames.next_length());
+        self.input.capacity() + self.parts.capacity() + frames
     }
 
     /// Sends a payload, which `write` appends.
@@ -199,6 +222,12 @@ impl Packets {
     /// What is to be sent.
     pub fn output(&self) -> &[u8] {
         &self.output
+    }
+
+    /// The bytes to write for the next part of the output, which is shorter than 16 MiB.
+    pub fn encode(&mut self, part: Range<usize>) -> Cow<'_, [u8]> {
+        let bytes = &self.output[part];
+        self.frames.as_mut().map_or(bytes.into(), |frames| frames.pack(bytes).into())
     }
 
     /// All of [`Packets::output`] has been sent.

@@ -115,19 +115,32 @@ impl Answers {
 
     /// It is done.
     pub fn put_ok(&self, packets: &mut Packets, done: &Done) {
-        self.put_ok_as(0, packets, done);
+        self.put_ok_as(0, packets, done, &[]);
     }
 
-    fn put_ok_as(&self, first: u8, packets: &mut Packets, done: &Done) {
+    /// Like [`Answers::put_ok`], or [`Answers::put_end`] without `done`. `changes` is called if the packet can hold changes of the session.
+    #[inline]
+    pub fn put_outcome(&self, packets: &mut Packets, done: Option<&Done>, changes: impl FnOnce() -> Vec<u8>) {
+        match done {
+            None if !self.deprecates_eof() => self.put_eof(packets),
+            None => self.put_ok_as(0xfe, packets, &Done::default(), &changes()),
+            Some(done) => self.put_ok_as(0, packets, done, &changes()),
+        }
+    }
+
+    fn put_ok_as(&self, first: u8, packets: &mut Packets, done: &Done, changes: &[u8]) {
         packets.put(|out| {
             out.push(first);
             out.put_number(done.affected);
             out.put_number(done.insert_id);
-            out.put_u16(self.status);
+            out.put_u16(self.status | if changes.is_empty() { 0 } else { status::SESSION_STATE_CHANGED });
             out.put_u16(self.warnings);
             // Though the description says otherwise, it has its length before it; nothing at all stands for none.
-            if !done.info.is_empty() {
+            if !done.info.is_empty() || !changes.is_empty() {
                 out.put_string(done.info.as_bytes());
+            }
+            if !changes.is_empty() {
+                out.put_string(changes);
             }
         });
     }
@@ -191,10 +204,7 @@ impl Answers {
 
     /// There are no more rows.
     pub fn put_end(&self, packets: &mut Packets) {
-        match self.deprecates_eof() {
-            true => self.put_ok_as(0xfe, packets, &Done::default()),
-            false => self.put_eof(packets),
-        }
+        self.put_outcome(packets, None, Vec::new);
     }
 
     /// A statement is prepared under this number.

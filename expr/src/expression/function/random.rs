@@ -124,7 +124,7 @@ pub(super) fn system_time(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (generators, position, unit) = (generators(call)?, call.bits(0)?, call.count(1)?.max(1));
     let mut times = generators.times.borrow_mut();
     // An expression is evaluated again after SLEEP or a stored function, but this call came before them.
-    let earlier = times.get(&position).copied().filter(|_| call.context.is_repeating());
+    let earlier = times.get(&position).copied().filter(|_| call.context.is_repeating(position));
     let time = earlier.unwrap_or_else(|| generators.host.wall_clock().div_euclid(unit) * unit);
     times.insert(position, time);
     Ok(Datum::DateTime(time))

@@ -62,6 +62,11 @@ impl Meter {
         Meter { memory: context.keep().into(), steps: Cell::new(0) }
     }
 
+    /// For a document that is parsed where there is no statement to charge.
+    pub fn unlimited() -> Meter {
+        Meter { memory: Kept::default().beyond_limit().into(), steps: Cell::new(0) }
+    }
+
     /// Charges the statement for memory that is held until the call ends.
     pub fn hold(&self, bytes: usize) -> Result<(), SqlError> {
         self.memory.borrow_mut().more(bytes)
@@ -136,6 +141,12 @@ impl<'t> Json<'t> {
             (Json::Bool(a), Json::Bool(b)) => return Ok(a == b),
             (Json::Number(a), Json::Number(b)) => {
                 meter.step((a.len() + b.len()) / 8)?;
+                if is_long_decimal(a) || is_long_decimal(b) {
+                    let [mut own, mut others] = [Vec::new(), Vec::new()];
+                    super::put_value(self, &mut own);
+                    super::put_value(other, &mut others);
+                    return Ok(own == others);
+                }
                 return Ok(number(a).sort_order(&number(b)).is_eq());
             }
             (Json::String(a), Json::String(b)) => return is_same(a, b),
@@ -202,7 +213,16 @@ impl<'t> Json<'t> {
     }
 }
 
-fn number(digits: &str) -> Datum {
+/// Whether a number is a DECIMAL that neither an integer nor a DOUBLE would keep.
+pub(super) fn is_long_decimal(digits: &str) -> bool {
+    const EXACT_DIGITS: usize = f64::DIGITS as usize;
+    const DECIMAL_BYTES_MAX: usize = 67;
+    (EXACT_DIGITS + 1..=DECIMAL_BYTES_MAX).contains(&digits.len())
+        && !digits.contains(['e', 'E'])
+        && matches!(number(digits), Datum::Double(value) if double_digits(value) != digits)
+}
+
+pub(super) fn number(digits: &str) -> Datum {
     let integer = digits.parse().map(Datum::Int).or_else(|_| digits.parse().map(Datum::UInt));
     integer.unwrap_or_else(|_| Datum::Double(digits.parse::<f64>().unwrap_or(0.0).clamp(f64::MIN, f64::MAX)))
 }

@@ -15,12 +15,14 @@ pub(super) mod schema;
 pub(super) mod search;
 mod table;
 
-use serde_json::Value;
-
 #[doc(hidden)]
 pub use self::normal::{normal_column, normal_input};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
+use self::{
+    document::{Json, Meter},
+    parse::Numbers,
+};
 use crate::{types::SqlType, value::Datum};
 
 /// The document that this text stands for.
@@ -33,6 +35,23 @@ pub(crate) fn normal_text(text: &str, context: &super::Context<'_>) -> Result<Da
         context,
     };
     arguments::Arguments::of(&call).document(0)?.to_datum()
+}
+
+/// Fails if a valid document is nested too deeply for the JSON functions.
+pub(super) fn check_depth(text: &str) -> Result<(), crate::error::SqlError> {
+    let (mut depth, mut is_quoted, mut bytes) = (0usize, false, text.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'[' | b'{' if depth == document::DEPTH_MAX => return Err(document::too_deep()),
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Kinds of JSON values, in MySQL's order. Zero ends an array, an object or a string.
@@ -48,57 +67,50 @@ enum Rank {
     Opaque,
 }
 
-fn parse(document: &Datum) -> Option<Value> {
-    serde_json::from_slice(document.as_bytes()?).ok()
-}
-
-fn number(number: &serde_json::Number) -> Datum {
-    let integer = number.as_i64().map(Datum::Int).or(number.as_u64().map(Datum::UInt));
-    integer.unwrap_or_else(|| Datum::Double(number.as_f64().unwrap_or_default()))
+fn parsed(document: &Datum) -> Option<Json<'_>> {
+    parse::parse(str::from_utf8(document.as_bytes()?).ok()?, Numbers::AsWritten, &Meter::unlimited()).ok()
 }
 
 /// The number, string or boolean in a document. Any other document stays text.
 pub(super) fn scalar(document: Datum) -> Datum {
-    match parse(&document) {
-        Some(Value::Number(value)) => number(&value),
-        Some(Value::String(text)) => Datum::Text(text),
-        Some(Value::Bool(value)) => value.into(),
-        _ => document,
-    }
+    let scalar = parsed(&document).and_then(|value| match value {
+        Json::Number(digits) if document::is_long_decimal(&digits) => Some(Datum::Text(digits.into_owned())),
+        other => other.scalar().filter(|scalar| !scalar.is_null()),
+    });
+    scalar.unwrap_or(document)
 }
 
 /// Bytes that compare as the value does in a comparison with JSON. [`SqlType::Bool`] stands for a condition.
 pub fn sort_key(value: &Datum, sql_type: SqlType) -> Vec<u8> {
     let mut key = Vec::new();
-    match (value, (sql_type == SqlType::Json).then(|| parse(value)).flatten()) {
+    match (value, (sql_type == SqlType::Json).then(|| parsed(value)).flatten()) {
         (_, Some(document)) => put_value(&document, &mut key),
         (Datum::Text(text), _) => put_string(text, &mut key),
         (Datum::Binary(_) | Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_), _) => {
             key.push(Rank::Opaque as u8)
         }
-        _ if sql_type == SqlType::Bool => put_value(&Value::Bool(value.truth() == Some(true)), &mut key),
+        _ if sql_type == SqlType::Bool => put_value(&Json::Bool(value.truth() == Some(true)), &mut key),
         _ => put_number(value, &mut key),
     }
     key
 }
 
 /// The parser limits nesting, which bounds the recursion.
-fn put_value(value: &Value, key: &mut Vec<u8>) {
+fn put_value(value: &Json<'_>, key: &mut Vec<u8>) {
     match value {
-        Value::Null => key.push(Rank::Null as u8),
-        Value::Bool(value) => key.extend([Rank::Boolean as u8, u8::from(*value)]),
-        Value::Number(value) => put_number(&number(value), key),
-        Value::String(text) => put_string(text, key),
-        Value::Array(items) => {
+        Json::Null => key.push(Rank::Null as u8),
+        Json::Bool(value) => key.extend([Rank::Boolean as u8, u8::from(*value)]),
+        Json::Number(digits) if document::is_long_decimal(digits) => put_number(&Datum::from(&**digits), key),
+        Json::Number(digits) => put_number(&document::number(digits), key),
+        Json::String(text) => put_string(text, key),
+        Json::Array(items) => {
             key.push(Rank::Array as u8);
             items.iter().for_each(|item| put_value(item, key));
             key.push(0);
         }
-        Value::Object(members) => {
+        Json::Object(members) => {
             key.push(Rank::Object as u8);
             key.extend((members.len() as u32).to_be_bytes());
-            let mut members: Vec<_> = members.iter().collect();
-            members.sort_unstable_by_key(|(name, _)| (name.len(), *name));
             for (name, value) in members {
                 put_string(name, key);
                 put_value(value, key);

@@ -214,7 +214,7 @@ fn any_condition() -> impl Strategy<Value = Expr> {
             3 => Expr::binary(Binary::Equal, of, a),
             4 => Expr::Like(Box::new(of), Box::new(a), Some('1')),
             5 => Expr::binary(operator, of, column(items.len() - 2)),
-            _ => Expr::In(Box::new(of), items),
+            _ => Expr::In(Box::new(of), Vec::into(items)),
         };
         condition.collated_by(collation)
     });
@@ -240,7 +240,7 @@ fn days_that_are_out_of_range_keep_their_order() {
         let day = || constant(Datum::Date(day));
         let cases = [
             (Expr::binary(Binary::Equal, column(3), day()), &rows[index..=index]),
-            (Expr::In(Box::new(column(3)), vec![day()]), &rows[index..=index]),
+            (Expr::In(Box::new(column(3)), vec![day()].into()), &rows[index..=index]),
             (Expr::binary(Binary::Less, column(3), day()), &rows[..index]),
             (Expr::binary(Binary::GreaterOrEqual, column(3), day()), &rows[index..]),
         ];
@@ -260,7 +260,7 @@ fn only_bounded_expressions_are_pushable() {
     assert!(is_pushable(&like(constant("%a%".into()))));
     assert!(is_pushable(&Expr::In(
         Box::new(column(0)),
-        (0..50_000).map(|item| constant(Datum::Int(item))).collect()
+        (0..50_000).map(|item| constant(Datum::Int(item))).collect::<Vec<_>>().into()
     )));
     let refused = [
         Expr::Parameter(0),

@@ -138,6 +138,7 @@ impl ApiNode {
         port.read_catalog(process);
         let settings = NodeSettings {
             query_memory: STATEMENT_MIN,
+            plan_memory: usize::MAX,
             variables: Arc::default(),
             process: random.next_u64(),
             has_root_password: false,

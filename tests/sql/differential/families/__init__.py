@@ -8,6 +8,7 @@ from . import (
     columns,
     combinations,
     conversions,
+    evaluations,
     expressions,
     functions,
     names,
@@ -58,5 +59,6 @@ FAMILIES = {
     "view_writes": Family(combinations.view_writes, 3),
     "partitions": Family(combinations.partitions, 2),
     "searches": Family(combinations.searches, 1),
+    "evaluations": Family(evaluations.generate, 1),
     "large": Family(relational.LARGE.generate, 1),
 }

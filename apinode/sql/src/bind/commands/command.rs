@@ -49,7 +49,10 @@ pub enum Transaction {
     /// UNLOCK TABLES: commits what has come since LOCK TABLES.
     UnlockTables,
     /// FLUSH without a lock: commits.
-    Flush,
+    Flush {
+        /// Whether the session's counters start again from zero.
+        resets_status: bool,
+    },
     /// FLUSH TABLES WITH READ LOCK: commits, and locks all tables for reading until UNLOCK TABLES.
     LockAllTables,
 }

@@ -146,6 +146,12 @@ impl<'c> DraftColumns<'c> {
         self.list.iter().position(|draft| draft.origin == Some(origin))
     }
 
+    /// The position of the added column that has the name of a dropped one. As in MySQL, it takes that one's place in indexes.
+    pub fn namesake(&self, origin: u16) -> Option<usize> {
+        let (name, is_dropped) = (&self.old.schema.column(origin).name, self.successor(origin).is_none());
+        self.list.iter().position(|draft| is_dropped && draft.origin.is_none() && same_name(draft.name, name))
+    }
+
     /// Whether an old column stays, and has the same name.
     pub fn keeps_name(&self, origin: u16) -> bool {
         let name = &self.old.schema.column(origin).name;

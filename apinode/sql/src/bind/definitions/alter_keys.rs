@@ -106,13 +106,14 @@ impl<'c> DraftKeys<'c> {
                 if let Some(text) = old.column(origin).key_expression() {
                     return Some((Indexed::Expression(text.to_owned()), part));
                 }
-                let column = &columns.list[drafts.successor(origin)?];
+                let column = &columns.list[drafts.successor(origin).or(drafts.namesake(origin))?];
                 // A prefix is dropped if the column has become shorter, or is no longer a string.
                 let prefix = part.prefix.filter(|_| checked_prefix(column, part.prefix).is_ok());
                 Some((Indexed::Column(column.name.clone()), PartOptions { prefix, ..part }))
             };
             let parts: Vec<_> = origins.iter().enumerate().filter_map(part).collect();
-            let is_unchanged = !origins.iter().any(|&origin| drafts.redefines(origin));
+            let is_unchanged =
+                !origins.iter().any(|&origin| drafts.redefines(origin) || drafts.namesake(origin).is_some());
             let options = index.map(|it| (it.method.clone(), it.is_invisible, it.comment.clone()));
             let (method, is_invisible, comment) = options.unwrap_or_default();
             (!parts.is_empty()).then_some(Key {
@@ -130,7 +131,8 @@ impl<'c> DraftKeys<'c> {
         self.kept.retain(|kept| {
             let Some(key) = follow(Some(kept.index), &kept.index.columns) else { return false };
             indexes.push(Key { name: Some(kept.name().clone()), unique: kept.index.is_unique(), ..key });
-            true
+            // An index on a replaced column is built again.
+            kept.index.columns.iter().all(|&origin| drafts.namesake(origin).is_none())
         });
         columns.indexes.splice(..0, indexes);
         primary_key.map_or(Ok(()), |key| columns.set_key(key))

@@ -14,7 +14,7 @@ use crate::{
     bind::TableAlteration,
     error::{SqlError, codes},
     parse::alter::{Algorithm, Lock},
-    types::{Declared, SqlType},
+    types::{Computed, Declared, SqlType},
 };
 
 /// How a table is altered.
@@ -62,6 +62,11 @@ pub(crate) fn keeps_meaning(old: &ColumnDef, new: &ColumnDef) -> bool {
 impl TableAlteration {
     /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
     pub(super) fn in_place(&self) -> Option<TableDef> {
+        self.appending(|column| !is_derived(column))
+    }
+
+    /// Like [`TableAlteration::in_place`], if these columns can be appended.
+    fn appending(&self, is_allowed: fn(&ColumnDef) -> bool) -> Option<TableDef> {
         let TableAlteration { new, origins, .. } = self;
         let (kept, dropped): (Vec<u16>, Vec<u16>) =
             (0..self.old.columns.len() as u16).partition(|&at| origins.contains(&Some(at)));
@@ -90,7 +95,7 @@ impl TableAlteration {
         }
         for column in &mut table.columns[count..] {
             column.since = self.old.version + 1;
-            (!is_derived(column)).then_some(())?;
+            is_allowed(column).then_some(())?;
         }
         let stays = |index: &IndexDef| {
             let name = match self.kept_indexes.get(&index.name) {
@@ -126,7 +131,15 @@ impl TableAlteration {
         self.check_options()?;
         let in_place = self.in_place().filter(|_| !self.must_rebuild());
         let added = in_place.as_ref().map_or(0, |table| table.added_indexes().count());
-        if self.algorithm == Algorithm::Instant && (in_place.is_none() || added > 0) {
+        // MySQL appends a VIRTUAL column instantly. Here the rows hold its values, so that takes an online rebuild.
+        let is_virtual = |column: &ColumnDef| {
+            !is_derived(column) || Declared::of(column).computed == Some(Computed::Virtual)
+        };
+        let must_be_instant = self.algorithm == Algorithm::Instant
+            && (in_place.is_some()
+                || self.must_rebuild()
+                || self.appending(is_virtual).is_none_or(|table| table.added_indexes().count() > 0));
+        if must_be_instant && (in_place.is_none() || added > 0) {
             return Err(not_instant(in_place.is_none()));
         }
         // An index build can fail. The statement is still atomic if that is all it does.
@@ -135,7 +148,7 @@ impl TableAlteration {
         if let Some(table) = in_place.filter(|table| is_atomic && table.check().is_ok()) {
             return Ok(AlterMethod::InPlace(Box::new(table)));
         }
-        if self.algorithm == Algorithm::Instant {
+        if must_be_instant {
             return Err(not_instant(true));
         }
         let is_copied =

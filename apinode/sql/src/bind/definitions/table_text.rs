@@ -306,18 +306,20 @@ fn options(table: &TableDef) -> String {
     options
 }
 
-fn partitioning(table: &TableDef) -> Option<String> {
+/// The method and the columns by which a table places its rows, unless that is the default.
+pub(crate) fn placement(table: &TableDef) -> Option<(&'static str, String)> {
     let is_spread = table.distribution_key.iter().any(|&at| table.column(at).is_spread);
-    let is_placed = is_spread || table.distribution_key != table.primary_key;
-    match &table.partitioning {
-        Some(logical) if is_placed => Some(logical.clone()),
-        Some(logical) => Some(format!("/*!50500 {logical} */")),
-        None if is_placed => {
-            let columns: Vec<String> =
-                table.distribution_key.iter().map(|&at| quoted(&table.column(at).name)).collect();
-            Some(format!("PARTITION BY {} ({})", if is_spread { "HASH" } else { "KEY" }, columns.join(",")))
-        }
-        None => None,
+    let columns: Vec<String> =
+        table.distribution_key.iter().map(|&at| quoted(&table.column(at).name)).collect();
+    (is_spread || table.distribution_key != table.primary_key)
+        .then(|| (if is_spread { "HASH" } else { "KEY" }, columns.join(",")))
+}
+
+fn partitioning(table: &TableDef) -> Option<String> {
+    match (&table.partitioning, placement(table)) {
+        (Some(logical), Some(_)) => Some(logical.clone()),
+        (Some(logical), None) => Some(format!("/*!50500 {logical} */")),
+        (None, placement) => placement.map(|(method, columns)| format!("PARTITION BY {method} ({columns})")),
     }
 }
 

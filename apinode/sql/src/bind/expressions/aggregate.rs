@@ -23,6 +23,9 @@ pub(in crate::bind) fn misplaced_aggregate() -> SqlError {
     SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function")
 }
 
+/// The aggregates of a query that an equal one can share. Searching all would take quadratic time.
+const SHARED_MAX: usize = 512;
+
 impl Binder<'_> {
     /// A call of an aggregate without OVER.
     pub(super) fn aggregate_call(
@@ -53,10 +56,11 @@ impl Binder<'_> {
         let (level, aggregate) = owner(aggregate, levels)?.ok_or_else(misplaced_aggregate)?;
         let sql_type = aggregate.sql_type(&[]);
         let mut aggregates = levels[level].aggregates.ok_or_else(misplaced_aggregate)?.borrow_mut();
-        let index = aggregates.iter().position(|known| *known == aggregate).unwrap_or_else(|| {
-            aggregates.push(aggregate);
-            aggregates.len() - 1
-        });
+        let index =
+            aggregates.iter().take(SHARED_MAX).position(|known| *known == aggregate).unwrap_or_else(|| {
+                aggregates.push(aggregate);
+                aggregates.len() - 1
+            });
         // The queries in between read the aggregate, and no longer the columns in it.
         let mut value = Expr::Column(AGGREGATES + index, sql_type);
         for (names, before) in levels[..level].iter().zip(given_before).rev() {

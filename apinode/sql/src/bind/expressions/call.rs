@@ -220,7 +220,7 @@ impl Binder<'_> {
                 Argument::Date => converted.push(self.dated(argument)),
                 Argument::Time => converted.push(timed(argument)),
                 Argument::Json => converted.push(json::document(argument, index, function.name())),
-                Argument::JsonValue => converted.push(json::value(names.as_geojson(argument))),
+                Argument::JsonValue => converted.push(json::value(names.for_json(argument))),
             }
         }
         let mut converted: Vec<Expr> = match alternatives.is_empty() {
@@ -479,7 +479,7 @@ impl Binder<'_> {
             }
             "found_rows" => Datum::Int(session.found_rows as i64),
             "row_count" => Datum::Int(session.row_count),
-            "pi" => Datum::Double(std::f64::consts::PI),
+            "pi" => return Ok(Some(constant(&Datum::Double(std::f64::consts::PI)))),
             _ => return Ok(None),
         };
         self.volatile.set(true);

@@ -316,7 +316,7 @@ impl Binder<'_> {
         Ok(match self.against_list(of, items, construct, names)? {
             (Some(of), items) => {
                 let collation = self.collation_of(items.iter().chain([&of]), names)?;
-                Expr::In(Box::new(of), items).collated_by(collation)
+                Expr::In(Box::new(of), items.into()).collated_by(collation)
             }
             (None, conditions) => Expr::Any(conditions),
         })

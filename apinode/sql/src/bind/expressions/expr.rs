@@ -30,6 +30,9 @@ impl Binder<'_> {
         let not = |expr: Expr| expr.negated(true);
         match expr {
             Ast::Nested(inner) => bind(inner),
+            Ast::Value(value @ ast::ValueWithSpan { value: ast::Value::Placeholder(_), .. }) => {
+                Ok(names.widened_in_anchor(self.value(value)?))
+            }
             Ast::Value(value) => self.value(value),
             Ast::Identifier(ident) => self.identifier(ident, names),
             Ast::CompoundIdentifier(parts) => self.compound(parts, names),
@@ -112,7 +115,7 @@ impl Binder<'_> {
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {
-                Ok(json::cast(names.as_geojson(bind(expr)?)))
+                Ok(json::cast(names.for_json(bind(expr)?)))
             }
             Ast::Cast { expr, data_type: ast::DataType::Custom(name, _), .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }
@@ -291,7 +294,9 @@ impl Binder<'_> {
                 return self.variable(name);
             }
             if ident.value.starts_with('@') {
-                return self.user_variable(&ident.value[1..]);
+                return self
+                    .selected_into(&ident.value[1..], names)
+                    .map_or_else(|| Ok(names.widened_in_anchor(self.user_variable(&ident.value[1..])?)), Ok);
             }
         }
         if ident.quote_style == Some('"') {

@@ -4,7 +4,13 @@ use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
 use twofold_expr::{group::aggregate::Concat, kind::Kind};
 use twofold_proto::{collation::Collator, limits::VALUE_BYTES_MAX};
 
-use super::{comparison::is_condition, data_type::cast_type, names::Names};
+use super::{
+    comparison::is_condition,
+    data_type::cast_type,
+    names::Names,
+    subquery::{Answer, Given},
+};
+use crate::expression::Unary;
 use crate::{
     bind::{AggregateKind, Binder, constant, syntax_error, tree::Aggregate},
     error::SqlError,
@@ -28,6 +34,33 @@ pub(in crate::bind) fn document(expr: Expr, index: usize, function: &str) -> Exp
     }
     let place = [Datum::Int(index as i64 + 1), function.trim_start_matches("+ ").into()];
     Expr::Call(Function::JsonOfText, [expr].into_iter().chain(place.iter().map(constant)).collect())
+}
+
+impl Names<'_> {
+    /// Prepares an operand for [`value`], which cannot tell a geometry, or the answer of EXISTS, ANY or ALL, by its form.
+    pub(super) fn for_json(&self, expr: Expr) -> Expr {
+        match self.answer_of(&expr) {
+            Some(Answer::Exists | Answer::Set) => {
+                [Unary::Not; 2].into_iter().fold(expr, |expr, not| Expr::Unary(not, Box::new(expr)))
+            }
+            _ => self.as_geojson(expr),
+        }
+    }
+
+    /// The kind of the subquery whose answer an expression is.
+    fn answer_of(&self, expr: &Expr) -> Option<Answer> {
+        let frame = self.frame?;
+        match expr {
+            Expr::Among(..) => Some(Answer::Set),
+            Expr::Given(at, _) if let Some(Given::Subquery(subquery)) = frame.given.borrow().get(*at) => {
+                Some(subquery.answer)
+            }
+            Expr::Column(at, _) => {
+                Some(frame.applied.borrow().get(at.checked_sub(frame.first_answer())?)?.subquery.answer)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// An operand as a JSON value. A string becomes a JSON string.

@@ -9,6 +9,7 @@ use crate::{
     collator::Derivation,
     error::SqlError,
     expression::{Conversion, Function, datum_type, tree::Expr, variable::UserValue},
+    parse::VariableName,
     types::SqlType,
     value::Datum,
 };
@@ -66,6 +67,17 @@ impl Binder<'_> {
             _ if sql_type.is_binary() => Expr::Cast(Box::new(read(sql_type)), SqlType::Varbinary(u32::MAX)),
             _ => collated(Expr::Cast(Box::new(read(TEXT)), SqlType::Varchar(u32::MAX)), collator),
         })
+    }
+
+    /// The earlier item of the select list that INTO assigns to a variable. MySQL does so before it evaluates the next.
+    pub(super) fn selected_into(&self, name: &str, names: &Names<'_>) -> Option<Expr> {
+        let is_named = |target: &VariableName| matches!(target, VariableName::User(own) if own.to_lowercase() == name.to_lowercase());
+        let (_, item) = self.parsed.into.iter().zip(names.selected).rfind(|(target, _)| is_named(target))?;
+        (names.clause == "field list"
+            && names.depth() == 1
+            && names.aggregates.is_some()
+            && !item.expr.is_volatile())
+        .then(|| variable_value(item.expr.clone()))
     }
 
     /// `@name := value`.

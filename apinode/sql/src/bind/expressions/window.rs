@@ -380,6 +380,10 @@ impl Binder<'_> {
     /// The value of a literal, a placeholder or a variable; `None` for other expressions.
     pub(super) fn literal_number(&self, number: &Ast) -> Result<Option<Datum>, SqlError> {
         let is_variable = matches!(number, Ast::Identifier(name) if name.value.starts_with('@'));
+        if let Some(local) = self.local_of(number)? {
+            self.volatile.set(true);
+            return Ok(Some(self.values.get(local.slot).cloned().unwrap_or(Datum::Int(1))));
+        }
         if !is_variable && !matches!(number, Ast::Value(_)) {
             return Ok(None);
         }

@@ -17,7 +17,7 @@ use crate::{
             subquery::Frame,
         },
         identifiers, refuse,
-        tree::BoundTable,
+        tree::{BoundTable, Evaluation},
         writes::partition_rows::selection_of,
     },
     collator::Derivation,
@@ -186,6 +186,8 @@ pub struct Source {
     pub lock: Lock,
     /// Their NOWAIT or SKIP LOCKED.
     pub when_locked: WhenLocked,
+    /// Decides how often rows that are made here are computed.
+    pub evaluation: Evaluation,
 }
 
 impl Source {
@@ -200,6 +202,7 @@ impl Source {
             view: None,
             lock: Lock::None,
             when_locked: WhenLocked::Wait,
+            evaluation: Evaluation::default(),
         }
     }
 
@@ -498,9 +501,11 @@ impl Binder<'_> {
                     visible = sources;
                     star.extend((0..offset).filter(|column| !frame.merged.borrow().contains(column)));
                 }
+                let calls = self.volatile_calls.get();
                 let mut made = self.made(subquery, &Names { sources: visible, star: &star, ..*names })?;
                 made.name_columns(alias)?;
-                Source::new(alias.name.value.clone(), offset, Rows::Made(made))
+                let evaluation = self.evaluation(&made, calls, false, None);
+                Source { evaluation, ..Source::new(alias.name.value.clone(), offset, Rows::Made(made)) }
             }
             ast::TableFactor::JsonTable { alias: Some(alias), json_expr, .. } if !sources.is_empty() => {
                 self.note_original(json_expr, sources, names);
@@ -520,13 +525,18 @@ impl Binder<'_> {
                         self.require(Privilege::Select, &name)?;
                     }
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
-                    let view = self.stored_view(&name).map(|_| name.clone());
+                    let stored = self.stored_view(&name);
+                    let (view, calls) = (stored.as_ref().map(|_| name.clone()), self.volatile_calls.get());
                     let is_grant_table = name.database == "mysql";
                     let rows = match self.view(&name)? {
                         Some(made) => Rows::Made(made),
                         None => self.table_rows(self.table_of(name, alias)?)?,
                     };
                     let mut source = Source::new(shown, offset, rows);
+                    if let (Some(stored), Rows::Made(made)) = (stored, &source.rows) {
+                        source.evaluation =
+                            self.evaluation(made, calls, stored.algorithm == "TEMPTABLE", None);
+                    }
                     // The names of accounts are case-sensitive in MySQL too.
                     if !is_grant_table {
                         source = self.with_system_collation(source);

@@ -68,7 +68,7 @@ impl Binder<'_> {
             Ok(TableLock { name: self.table_of(name, None)?.name, is_write: false })
         };
         Ok(match &flush.tables[..] {
-            _ if !flush.locks => Transaction::Flush,
+            _ if !flush.locks => Transaction::Flush { resets_status: flush.resets_status },
             [] => Transaction::LockAllTables,
             names => Transaction::LockBaseTables(names.iter().map(lock).collect::<Result<_, SqlError>>()?),
         })

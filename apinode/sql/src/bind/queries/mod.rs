@@ -3,6 +3,7 @@
 pub(super) mod checksum;
 pub(super) mod delivery;
 pub(super) mod dependence;
+pub(super) mod evaluation;
 pub(super) mod expansion;
 pub(super) mod from;
 pub(super) mod group;

@@ -1,4 +1,4 @@
-//! Common table expressions. Each reference is bound as a derived table of its own.
+//! Common table expressions. Each reference is bound as a derived table of its own, but they can [share their rows](super::evaluation).
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,7 +13,7 @@ use crate::{
         Binder, SetOperation,
         expressions::names::Names,
         refuse,
-        tree::{Item, Made, Part, Recursive, Rows, Select, Source, What},
+        tree::{Item, Made, Part, Recursive, References, Rows, Select, Source, What},
     },
     collator::Derivation,
     error::{Code, SqlError, codes},
@@ -26,6 +26,8 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(in crate::bind) struct With<'n> {
     tables: &'n [ast::Cte],
+    /// Those of each table.
+    references: &'n [References],
     is_recursive: bool,
     /// The expression that follows `tables`, while it is bound and may refer to itself.
     current: Option<&'n Recursion<'n>>,
@@ -147,6 +149,25 @@ impl<'n> Names<'n> {
         self.with.or_else(|| self.frame?.parent?.with_clause())
     }
 
+    /// Gives a placeholder or a user variable the widest type of its class, if it determines a column of a recursive query. The
+    /// column must also hold the values of later iterations.
+    pub(in crate::bind) fn widened_in_anchor(&self, value: Expr) -> Expr {
+        let recursion =
+            self.with_clause().and_then(|with| with.current).filter(|_| self.clause == "field list");
+        if !recursion.is_some_and(|own| {
+            own.previous.borrow().is_none() && matches!(own.body(), ast::SetExpr::SetOperation { .. })
+        }) {
+            return value;
+        }
+        let conversion = match value.bound_type() {
+            SqlType::Decimal { .. } => Conversion::Widen(SqlType::Decimal { precision: 65, scale: 30 }),
+            SqlType::Char(_) | SqlType::Varchar(_) => Conversion::Declare(SqlType::Text(0xff_ffff)),
+            SqlType::Varbinary(_) => Conversion::Declare(SqlType::Blob(0xff_ffff)),
+            _ => return value,
+        };
+        Expr::Convert(Box::new(value), conversion)
+    }
+
     /// The expression of WITH RECURSIVE whose whole query `body` is.
     pub(super) fn recursion_of(&self, body: &ast::SetExpr) -> Option<&'n Recursion<'n>> {
         let mut clauses = std::iter::successors(self.with_clause(), |with| with.outer);
@@ -169,8 +190,10 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
         }
         let parent = parent.copied().unwrap_or(Names::none("field list"));
+        let references: Vec<References> = clause.cte_tables.iter().map(|_| References::default()).collect();
         let with = With {
             tables: &clause.cte_tables,
+            references: &references,
             is_recursive: clause.recursive,
             current: None,
             outer: parent.with_clause(),
@@ -192,7 +215,10 @@ impl Binder<'_> {
             let source = match (with.current, with.tables.iter().position(is_named)) {
                 (Some(current), _) if is_named(current.table) => current.reference()?,
                 (_, Some(index)) => {
-                    Source::new(String::new(), 0, Rows::Made(self.expand(with, index, names)?))
+                    let calls = self.volatile_calls.get();
+                    let made = self.expand(with, index, names)?;
+                    let evaluation = self.evaluation(&made, calls, false, Some(&with.references[index]));
+                    Source { evaluation, ..Source::new(String::new(), 0, Rows::Made(made)) }
                 }
                 _ => continue,
             };

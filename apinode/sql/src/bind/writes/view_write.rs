@@ -61,7 +61,7 @@ impl WrittenView {
 /// A view that a statement changes.
 pub(super) struct TargetView {
     name: TableName,
-    alias: String,
+    pub alias: String,
     made: Made,
     merged: Merged,
 }

@@ -411,6 +411,15 @@ impl Binder<'_> {
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
         let selected = from.first().map_or(&[][..], |table| selection_of(&table.relation));
         let is_limited = !order_by.is_empty() || limit.is_some();
+        // A view is deleted from in the same way if it is named again as the only target.
+        if let ([target], [table], None) = (&tables[..], &from[..], using)
+            && is_plain_table(table)
+            && !is_limited
+            && let Some(view) = self.target_view(&table.relation, Privilege::Delete, parent)?
+            && crate::bind::identifiers(target)?.last() == Some(&&*view.alias)
+        {
+            return self.change_through(view, None, (selection.as_ref(), order_by, None), parent);
+        }
         let (name, table) = match (&tables[..], &from[..], using) {
             ([], [table], None) if is_plain_table(table) => {
                 if let Some(view) = self.target_view(&table.relation, Privilege::Delete, parent)? {

@@ -308,21 +308,25 @@ impl Runner {
 
     /// The grants that the user may see: those of all accounts with SELECT on `mysql.user`, or else its own.
     pub(crate) async fn visible_grants(&mut self) -> Result<BTreeMap<Account, Arc<Grants>>, SqlError> {
+        let users = self.visible_users().await?;
+        let root = self.reads_accounts().then(|| (Account::new(ROOT, LOCALHOST), Grants::everything()));
+        Ok(root.into_iter().chain(users.into_iter().map(|(account, user)| (account, user.grants))).collect())
+    }
+
+    /// Likewise, the user and the stored accounts.
+    pub(crate) async fn visible_users(&mut self) -> Result<BTreeMap<Account, User>, SqlError> {
         self.learn_grants().await?;
         let mut all = BTreeMap::new();
-        if self.reads_accounts() {
-            all.insert(Account::new(ROOT, LOCALHOST), Grants::everything());
-        }
         if self.reads_accounts() && self.handle().tables().table(TABLE).is_ok() {
             let users =
                 Runner::of_ours(self.thread.clone()).all_users().await.map_err(|stop| match stop {
                     Stop::Failed(error) => error,
                     Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
                 })?;
-            all.extend(users.into_iter().map(|user| (user.account, user.grants)));
+            all.extend(users.into_iter().map(|user| (user.account.clone(), user)));
         }
         let own = self.own_user();
-        all.insert(own.account, own.grants);
+        all.insert(own.account.clone(), own);
         Ok(all)
     }
 }

@@ -131,22 +131,25 @@ impl Runner {
         mut table: TableDef,
         declarations: &[Declaration],
     ) -> Option<CatalogChange> {
-        let tables = self.handle().tables();
+        let (tables, database) = (self.handle().tables(), TableName::from_catalog(&table.name).database);
         let parents = declarations.iter().filter_map(|declaration| match declaration {
-            Declaration::ForeignKey { key, .. } => Some(&key.parent),
+            // An unqualified name has nothing before its dot.
+            Declaration::ForeignKey { key, .. } => Some(key.parent.strip_prefix('.').map_or_else(
+                || key.parent.clone(),
+                |table| TableName { database: database.clone(), table: table.to_owned() }.catalog(),
+            )),
             Declaration::Check { .. } => None,
         });
-        let children = tables.definitions().children_of(&table.name).map(|child| &child.name);
-        let names: BTreeSet<&String> = parents.chain(children).collect();
+        let children = tables.definitions().children_of(&table.name).map(|child| child.name.clone());
+        let names: BTreeSet<String> = parents.chain(children).collect();
         let neighbors: Vec<Arc<Schema>> = names
             .into_iter()
-            .flat_map(|name| tables.table(name))
+            .flat_map(|name| tables.table(&name))
             .filter(|it| !it.is_hidden())
             .cloned()
             .collect();
         let scope = Scope { session: &self.session, tables: &neighbors };
         let constraints = scope.declare_for(&mut table, declarations).ok()?;
-        let database = TableName::from_catalog(&table.name).database;
         let is_taken = |name: &String| {
             tables
                 .definitions()

@@ -422,6 +422,7 @@ impl Runner {
                 };
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
+                    self.note_database();
                     self.session.set_database_collator(collator::DEFAULT);
                 }
                 Ok(count)

@@ -51,7 +51,11 @@ impl Runner {
         let names =
             self.temporary.by_name.iter().map(|(name, hidden)| (name.catalog(), hidden.name.catalog()));
         let names: BTreeMap<String, String> = names.collect();
-        self.session.temporary_tables = (!names.is_empty()).then(|| Arc::new(names));
+        let names = (!names.is_empty()).then(|| Arc::new(names));
+        if self.session.temporary_tables != names {
+            self.session.temporary_tables = names;
+            self.note_change();
+        }
         result
     }
 

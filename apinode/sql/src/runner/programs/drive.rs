@@ -106,7 +106,14 @@ impl Runner {
                 }
             }
             let result = match remainder.take() {
-                None | Some(Remainder::Whole) => self.step(task, &mut invocation, machine, writer).await,
+                None | Some(Remainder::Whole) => match task {
+                    Task::Run(number) | Task::Evaluate(number) | Task::Open(_, number)
+                        if let hints @ [_, ..] = &loaded.program.statements[number].variable_hints[..] =>
+                    {
+                        Box::pin(self.hinted_step(hints, task, &mut invocation, machine, writer)).await
+                    }
+                    _ => self.step(task, &mut invocation, machine, writer).await,
+                },
                 Some(Remainder::NoRow) => self.finish_remote(None, &invocation, machine).map_err(Stop::from),
                 Some(Remainder::Failed(failure)) => {
                     self.finish_remote(Some(failure), &invocation, machine).map_err(Stop::from)
@@ -145,6 +152,23 @@ impl Runner {
             || self.programs.frozen_now.is_some()
                 && self.programs.needs_transaction
                 && Backend::transaction(self).is_none()
+    }
+
+    /// A step whose statement has SET_VAR hints.
+    async fn hinted_step(
+        &mut self,
+        hints: &[(String, Datum)],
+        task: Task<'_>,
+        invocation: &mut Invocation<'_>,
+        machine: &mut Machine<'_>,
+        writer: &mut dyn Writer,
+    ) -> Result<(), Stop> {
+        let hinted = self.session.apply_hints(hints)?;
+        self.refresh(invocation, machine);
+        let result = self.step(task, invocation, machine, writer).await;
+        self.session.end_hints(hinted);
+        self.refresh(invocation, machine);
+        result
     }
 
     async fn step(

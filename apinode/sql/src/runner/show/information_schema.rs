@@ -38,6 +38,13 @@ impl Runner {
             View::Events => return Box::pin(self.event_rows()).await,
             View::Processlist => return Ok(self.handle().processes(identity, true)),
             View::ApplicableRoles | View::EnabledRoles => return Box::pin(self.role_rows(view)).await,
+            View::RoleEdges | View::DefaultRoles => {
+                let users = Box::pin(self.visible_users()).await?;
+                return Ok(users
+                    .iter()
+                    .flat_map(|(account, user)| privileges::membership_rows(view, account, &user.roles))
+                    .collect());
+            }
             View::UserPrivileges
             | View::SchemaPrivileges
             | View::TablePrivileges

@@ -7,7 +7,10 @@ impl Runner {
     /// The rows of SHOW STATUS. Global values are those of this API node.
     pub(super) fn status_rows(&self, is_global: bool, pattern: &Option<String>) -> Rows {
         let (node, tables) = (self.handle().status(), self.handle().tables());
-        let (all, own) = (&node.counts, self.presence.counts());
+        let (all, mut own) = (&node.counts, self.presence.counts());
+        for (count, flushed) in own.0.iter_mut().zip(self.flushed_counts.iter().flat_map(|counts| counts.0)) {
+            *count = count.saturating_sub(flushed);
+        }
         let scoped = if is_global { all } else { &own };
         let global = [
             ("Aborted_clients", all[Counter::AbortedClients]),
@@ -32,6 +35,12 @@ impl Runner {
         let numbers = Counter::VARIABLES.iter().map(|&(name, counter)| (name, scoped[counter])).chain(global);
         let [version, cipher] = self.cipher.clone().unwrap_or_default();
         let mut values = vec![("Ssl_cipher", cipher), ("Ssl_version", version)];
+        let (algorithm, level) = self.compression.map_or(("", 0), |algorithm| algorithm.name_and_level());
+        values.push(("Compression", if algorithm.is_empty() { "OFF" } else { "ON" }.to_owned()));
+        values.extend([
+            ("Compression_algorithm", algorithm.to_owned()),
+            ("Compression_level", level.to_string()),
+        ]);
         values.extend(numbers.map(|(name, value)| (name, value.to_string())));
         values.sort_unstable_by_key(|(name, _)| *name);
         named_values(values, pattern)

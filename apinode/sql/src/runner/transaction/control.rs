@@ -42,7 +42,12 @@ impl Runner {
                     Box::pin(self.begin_snapshot(context)).await?;
                 }
             }
-            Transaction::Flush => self.commit().await?,
+            Transaction::Flush { resets_status } => {
+                self.commit().await?;
+                if *resets_status {
+                    self.flushed_counts = Some(Box::new(self.presence.counts()));
+                }
+            }
             Transaction::LockAllTables => Box::pin(self.lock_all_tables()).await?,
             // The global read lock already covers the tables.
             Transaction::LockTables | Transaction::LockBaseTables(_) if self.has_global_lock() => {
@@ -228,7 +233,7 @@ impl Runner {
         if let Some(open) =
             self.transaction.open.as_mut().filter(|_| entered.own && self.programs.tables.is_none())
         {
-            open.written = Written::tables_only();
+            (open.written, open.is_statement) = (Written::tables_only(), true);
         }
         entered
     }

@@ -46,13 +46,18 @@ impl TransactionState {
         self.open.is_some()
     }
 
+    /// The isolation level of that transaction, and whether it is read-only.
+    pub fn characteristics(&self) -> Option<(Isolation, bool)> {
+        self.open.as_ref().map(|open| (open.level, open.read_only))
+    }
+
     /// Whether it has one that is not known to have ended.
     pub fn is_alive(&self) -> bool {
         self.open.as_ref().is_some_and(|open| !open.has_ended())
     }
 
     /// Its isolation level.
-    pub fn level(&self) -> Option<crate::session::Isolation> {
+    pub fn level(&self) -> Option<Isolation> {
         self.open.as_ref().map(|open| open.level)
     }
 

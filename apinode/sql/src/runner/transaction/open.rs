@@ -103,6 +103,9 @@ pub(crate) struct Open {
     pub(super) durability: Option<Durability>,
     pub(super) deadline: Option<Time>,
     pub(super) receipt: Receipt,
+    /// Whether it consists of one statement without stored programs, and whether its last request was to commit.
+    pub(super) is_statement: bool,
+    is_committing: bool,
 }
 
 /// What the latest answer has said about a transaction; see [`Answer::Statement`].
@@ -183,6 +186,8 @@ impl Open {
             sent: (handle.now(), handle.view_number()),
             durability,
             deadline,
+            is_statement: false,
+            is_committing: false,
             receipt: Receipt::default(),
         }
     }
@@ -665,6 +670,7 @@ impl Open {
         let number = undo.unwrap_or(self.number);
         self.number = number + 1;
         self.sent = (handle.now(), handle.view_number());
+        self.is_committing = end == End::Commit;
         Ok(Request::Statement(Statement {
             handle: name.handle(),
             begin: self.begin.take(),
@@ -692,7 +698,11 @@ impl Open {
             }
             Answer::Failed(failure) => {
                 self.now(failure.state);
-                Err(if self.has_ended() { ended(failure) } else { failure })
+                // Nothing but the statement is lost then.
+                let is_own_timeout = self.is_statement
+                    && self.is_committing
+                    && failure.error.code == ErrorCode::LockWaitTimeout;
+                Err(if self.has_ended() && !is_own_timeout { ended(failure) } else { failure })
             }
             other => {
                 let text = format!("unexpected response to a statement: {other:?}");
