@@ -150,13 +150,13 @@ def test_a_recent_change_advances_as_many_jobs_as_fit():
 def test_recording_scales_to_the_reference_host_and_moves_no_job():
     with repository(), contextlib.redirect_stdout(io.StringIO()):
         before = checkout.read_schedule().entries
-        lanes = dict.fromkeys([*ROTATING[1:], CORE, "clients new", "api"], Lane.CLUSTER)
+        lanes = dict.fromkeys([*ROTATING[1:], CORE, "clients new", "lint clippy"], Lane.CLUSTER)
         passed = dict.fromkeys(lanes, Result("ok", 50, 100, "", cold=True))
         checkout.record(lanes, passed)
-        checkout.record(lanes, passed | {"api": Result("ok", 1, 1, "", cold=False)})
+        checkout.record(lanes, passed | {"lint clippy": Result("ok", 1, 1, "", cold=False)})
         after = checkout.read_schedule().entries
     assert after.pop("clients new") == before.pop(ROTATING[0])
-    assert after.pop("api") == Entry(Lane.CLUSTER, 100, 100)
+    assert after.pop("lint clippy") == Entry(Lane.CLUSTER, 100, 100)
     assert after == before
 
 

@@ -10,7 +10,7 @@ use crate::value::Datum;
 /// A shorter list is searched item by item.
 pub(super) const LENGTH_MIN: usize = 64;
 /// The tests of a list that cost about as much as building its set.
-const USES_MIN: u8 = 4;
+const USES_MIN: u8 = 32;
 
 /// The long lists that a context has met, by their addresses.
 #[derive(Debug, Default)]

@@ -69,8 +69,10 @@ def check(begin):
 
 def check_all(items, begin):
     for item in items:
-        print(item, file=sys.stderr)
-        check(lambda item=item: begin(item))
+        try:
+            check(lambda item=item: begin(item))
+        except AssertionError as error:
+            raise AssertionError(getattr(item, "__defaults__", item)) from error
 
 
 def reset(connection):

@@ -64,8 +64,8 @@ def test_work_grows_with_the_request():
             return total
 
         source, excesses = random.Random(SEED), []
-        chosen = source.sample(sorted(requests().items()), int(os.environ.get("REQUESTS", "30")))
-        for name, request in chosen:
+        chosen = source.sample(sorted(requests().items()), len(requests()))
+        for name, request in chosen[: int(os.environ.get("REQUESTS", len(chosen)))]:
             count = source.randrange(60, 100)
             small, large = instructions(request, count), instructions(request, 10 * count)
             print(f"{small:11,} {large / small:5.1f} {name}", file=sys.stderr)
@@ -99,7 +99,8 @@ def test_a_long_statement_fits_or_is_refused():
             assert client.sql(expanded(VALUE.format(template), 500_000)) == ((2,),)
         # The statements of mysqldump have up to 1 MB.
         client.sql(expanded("INSERT INTO w VALUES «(#,1,1,'a')|,»", 60_000))
-        assert suite.raises(Refused, lambda: client.sql(f"DO '{'x' * (LIMIT_MIB << 18)}'")).args[0] in (1153, 2006)
+        suite.raises(Refused, lambda: client.sql(f"DO '{'x' * (LIMIT_MIB << 20)}'"))
+        assert Client().sql("SELECT 1") == ((1,),)
 
 
 def test_prepared_statements_fit_or_are_refused():

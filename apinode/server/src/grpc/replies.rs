@@ -9,7 +9,7 @@ use std::{
 
 use prost::{
     bytes::Bytes,
-    encoding::{encoded_len_varint, message},
+    encoding::{encode_varint, encoded_len_varint, message},
 };
 use twofold_apinode::request::Failure;
 use twofold_client::whole_rows::visit_columns;
@@ -62,15 +62,6 @@ const TEXT: u8 = delimited_key(6);
 const BYTES: u8 = delimited_key(7);
 
 #[inline]
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-#[inline]
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
@@ -94,7 +85,7 @@ fn end_message(out: &mut Vec<u8>, start: usize) {
         }
         length => {
             let mut encoded = Vec::new();
-            put_varint(&mut encoded, length as u64);
+            encode_varint(length as u64, &mut encoded);
             out.splice(start - 2..start, encoded);
         }
     }
@@ -120,7 +111,7 @@ impl Column {
         let is_signed = matches!(column.column_type, I8 | I16 | I32 | I64 | Date | DateTime | Timestamp);
         let is_integer = is_signed || matches!(column.column_type, U8 | U16 | U32 | U64);
         let mut template = vec![delimited_key(1), 0, delimited_key(1)];
-        put_varint(&mut template, column.name.len() as u64);
+        encode_varint(column.name.len() as u64, &mut template);
         template.extend_from_slice(column.name.as_bytes());
         template.push(delimited_key(2));
         let value_at = template.len();
@@ -167,12 +158,12 @@ impl Column {
         let name = &self.template[2..self.value_at];
         let length = 1 + varint.map_or(0, encoded_len_varint) + bytes.len();
         out.push(delimited_key(1));
-        put_varint(out, (name.len() + encoded_len_varint(length as u64) + length) as u64);
+        encode_varint((name.len() + encoded_len_varint(length as u64) + length) as u64, out);
         out.extend_from_slice(name);
-        put_varint(out, length as u64);
+        encode_varint(length as u64, out);
         out.push(key);
         if let Some(varint) = varint {
-            put_varint(out, varint);
+            encode_varint(varint, out);
         }
         out.extend_from_slice(bytes);
     }
@@ -246,7 +237,7 @@ impl Writer {
         }
         if head.expiry.0 != 0 {
             out.push(varint_key(7));
-            put_varint(out, head.expiry.0);
+            encode_varint(head.expiry.0, out);
         }
         Ok(())
     }

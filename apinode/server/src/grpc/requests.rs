@@ -86,13 +86,7 @@ impl<'a> Input<'a> {
 
     #[inline]
     fn varint(&mut self) -> Option<u64> {
-        match self.0 {
-            [byte @ ..0x80, rest @ ..] => {
-                self.0 = rest;
-                Some(u64::from(*byte))
-            }
-            _ => decode_varint(&mut self.0).ok(),
-        }
+        decode_varint(&mut self.0).ok()
     }
 
     #[inline]

@@ -32,8 +32,6 @@ use crate::memory::{self, PartialRequest};
 
 /// Bytes that wait to be sent together.
 pub(super) const WRITE_BYTES: usize = 16 << 10;
-/// Bytes that are compressed and written at once.
-const PART_BYTES: usize = 4 * WRITE_BYTES;
 
 /// Begins the packet that asks a client for a file.
 const LOCAL_FILE_REQUEST: u8 = 0xfb;
@@ -47,10 +45,9 @@ pub(super) async fn flush(
     packets: &mut Packets,
     timeout: Duration,
 ) -> io::Result<()> {
-    let length = packets.output().len();
-    for start in (0..length).step_by(PART_BYTES) {
-        let part = packets.encode(start..length.min(start + PART_BYTES));
-        let mut write = pin!(tls::write(stream, tls, &part));
+    packets.seal();
+    for part in packets.output().chunks(4 * WRITE_BYTES) {
+        let mut write = pin!(tls::write(stream, tls, part));
         let mut watched = pin!(poll_fn(|context| {
             let written = write.as_mut().poll(context).map_ok(|()| part.len());
             memory.watch(context, written)

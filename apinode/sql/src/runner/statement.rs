@@ -157,7 +157,8 @@ impl Runner {
         }
         let mut memory = Kept::with_limit(self.share.clone(), usize::MAX);
         let parsed = parse_within(text, self.session.sql_mode, memory.free())?;
-        memory.more(parsed.bytes)?;
+        // Long literals are charged again when they are evaluated.
+        memory.more(parsed.bytes.saturating_sub(text.len() / 2))?;
         Ok((parsed, Some(memory)))
     }
 

@@ -2,6 +2,7 @@
 //!
 //! A frame's header has its length (3 bytes), its number, and the length of its content (3 bytes; 0 if that is not compressed).
 
+use super::packet::PART_MAX;
 use crate::error::{SqlError, codes};
 
 const HEADER: usize = 7;
@@ -96,8 +97,27 @@ impl Frames {
         unpacked.map(|()| true).ok_or_else(damaged)
     }
 
-    /// The frame for fewer than 16 MiB of content.
-    pub fn pack(&mut self, content: &[u8]) -> Vec<u8> {
+    /// The frames for some packets. A packet is divided only if it is too long for a frame, because some drivers join at most two.
+    pub fn pack_packets(&mut self, mut packets: &[u8]) -> Vec<u8> {
+        let mut frames = Vec::new();
+        while !packets.is_empty() {
+            let mut end = 0;
+            while let Some(&[a, b, c, _]) = packets.get(end..).and_then(<[u8]>::first_chunk) {
+                let next = end + 4 + u32::from_le_bytes([a, b, c, 0]) as usize;
+                if end > 0 && next > PART_MAX {
+                    break;
+                }
+                end = next;
+            }
+            // Bytes that are no packet can remain only after a panic.
+            let (own, rest) = packets.split_at(if end == 0 { packets.len() } else { end.min(packets.len()) });
+            own.chunks(PART_MAX).for_each(|content| frames.append(&mut self.pack(content)));
+            packets = rest;
+        }
+        frames
+    }
+
+    fn pack(&mut self, content: &[u8]) -> Vec<u8> {
         let compressed =
             (content.len() >= COMPRESSED_MIN).then(|| self.algorithm.compress(content)).flatten();
         let (bytes, length) = match &compressed {

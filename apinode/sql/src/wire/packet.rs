@@ -1,6 +1,6 @@
 //! Packets: a length of 3 bytes, a number of one byte, and the payload. A payload of 2^24 − 1 bytes goes on in the next packet.
 
-use std::{borrow::Cow, ops::Range};
+use std::borrow::Cow;
 
 use super::compression::{Algorithm, Frames};
 use crate::{
@@ -224,10 +224,12 @@ impl Packets {
         &self.output
     }
 
-    /// The bytes to write for the next part of the output, which is shorter than 16 MiB.
-    pub fn encode(&mut self, part: Range<usize>) -> Cow<'_, [u8]> {
-        let bytes = &self.output[part];
-        self.frames.as_mut().map_or(bytes.into(), |frames| frames.pack(bytes).into())
+    /// Turns the output into the bytes to write. Nothing may be added until they have been sent.
+    #[inline]
+    pub fn seal(&mut self) {
+        if let Some(frames) = &mut self.frames {
+            self.output = frames.pack_packets(&self.output);
+        }
     }
 
     /// All of [`Packets::output`] has been sent.

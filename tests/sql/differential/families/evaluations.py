@@ -9,9 +9,9 @@ SOURCES = {
     "limit": "SELECT id, tick() n FROM (SELECT id FROM e ORDER BY id LIMIT 4) l",
     "constant": "SELECT 2 id, tick() n",
     "union": "SELECT id, tick() n FROM e WHERE k = 1 UNION ALL SELECT 0, tick()",
-    "group": "SELECT k id, MAX(n) * 0 + COUNT(DISTINCT n) n FROM (SELECT k, tick() n FROM e) g GROUP BY k",
-    "nested": "SELECT id, n + 1 n FROM (SELECT id, tick() n FROM e) i",
-    "window": "SELECT id, ROW_NUMBER() OVER (ORDER BY n) + MAX(n) OVER () n FROM (SELECT id, tick() n FROM e) w",
+    "group": "SELECT k id, MAX(n) * 0 + COUNT(DISTINCT n) n FROM (SELECT k, tick() n FROM e LIMIT 99) g GROUP BY k",
+    "nested": "SELECT id, n + 1 n FROM (SELECT id, tick() n FROM e LIMIT 99) i",
+    "window": "SELECT id, ROW_NUMBER() OVER (ORDER BY n) + MAX(n) OVER () n FROM (SELECT id, tick() n FROM e LIMIT 99) w",
     "recursive": "WITH RECURSIVE r(id, n) AS (SELECT 1, tick() UNION ALL SELECT id + 1, tick() FROM r WHERE id < 4) TABLE r",
 }
 READERS = {
@@ -30,7 +30,7 @@ READERS = {
 SHARED_READERS = {
     "self-join": "SELECT COUNT(*), SUM(a.n) FROM c a JOIN c b USING (id, n)",
     "union": "SELECT n FROM c UNION SELECT n FROM c",
-    "except": "TABLE c EXCEPT TABLE c",
+    "except": "SELECT n FROM c EXCEPT SELECT n FROM c",
     "subquery": "SELECT COUNT(*) FROM c WHERE n < (SELECT MAX(n) FROM c)",
     "other table": "SELECT COUNT(*) FROM c JOIN (SELECT n FROM c LIMIT 20) d USING (n)",
 }
@@ -42,8 +42,10 @@ def generate(rng):
     yield Setup([*table("e", "id INT PRIMARY KEY, k INT, v INT, KEY (k)", ROWS), "DROP FUNCTION IF EXISTS tick", function])
     while True:
         (shape, source), is_common = rng.choice(list(SOURCES.items())), rng.random() < 0.6
+        # MySQL could merge it otherwise, and then calls the function for each use of `n`.
+        source += " LIMIT 99"
         use, reader = rng.choice(list((READERS | SHARED_READERS if is_common else READERS).items()))
         text = f"WITH c AS ({source}) {reader.format('c')}" if is_common else reader.format(f"({source})")
-        writes = not reader.startswith(("SELECT", "TABLE"))
+        writes = not reader.startswith("SELECT")
         yield Setup(["SET @calls = 0", *refill("e", ROWS)])
         yield Case(f"{shape}: {use}", text, contents="TABLE e" if writes else "", is_repeatable=False, is_text=True)
