@@ -28,6 +28,26 @@ fn all<T>(
     any(items, |item| test(item).map(|holds| !holds)).map(|fails| !fails)
 }
 
+/// Bytes that are equal for equal values.
+fn key(value: &Json<'_>, meter: &Meter) -> Result<Vec<u8>, SqlError> {
+    let mut key = Vec::new();
+    super::put_value(value, &mut key);
+    meter.step(1 + key.len() / 8).map(|()| key)
+}
+
+/// The keys of `items`, unless comparing each of them with each of `wanted` costs less.
+fn keys_of(
+    items: &[Json<'_>],
+    wanted: &[Json<'_>],
+    meter: &Meter,
+) -> Result<Option<BTreeSet<Vec<u8>>>, SqlError> {
+    const FEW: usize = 16;
+    let held = |item| {
+        key(item, meter).and_then(|key| meter.hold(key.capacity() + size_of::<Vec<u8>>()).map(|()| key))
+    };
+    (items.len().min(wanted.len()) > FEW).then(|| items.iter().map(held).collect()).transpose()
+}
+
 fn includes(target: &Json<'_>, candidate: &Json<'_>, meter: &Meter) -> Result<bool, SqlError> {
     meter.step(1)?;
     match (target, candidate) {
@@ -35,7 +55,11 @@ fn includes(target: &Json<'_>, candidate: &Json<'_>, meter: &Meter) -> Result<bo
             target.member(name).map_or(Ok(false), |own| includes(own, value, meter))
         }),
         (Json::Array(items), _) => {
-            all(candidate.elements(), |wanted| any(items, |item| includes(item, wanted, meter)))
+            let keys = keys_of(items, candidate.elements(), meter)?;
+            all(candidate.elements(), |wanted| match &keys {
+                Some(keys) if keys.contains(&key(wanted, meter)?) => Ok(true),
+                _ => any(items, |item| includes(item, wanted, meter)),
+            })
         }
         _ => target.equals(candidate, meter),
     }
@@ -61,6 +85,9 @@ pub(in crate::expression) fn overlaps(call: &Call<'_>) -> Result<Datum, SqlError
     match (&a, &b) {
         (Json::Object(members), Json::Object(_)) => {
             any(members, |(name, value)| b.member(name).map_or(Ok(false), |other| value.equals(other, meter)))
+        }
+        _ if let Some(keys) = keys_of(b.elements(), a.elements(), meter)? => {
+            any(a.elements(), |item| Ok(keys.contains(&key(item, meter)?)))
         }
         _ => any(a.elements(), |item| any(b.elements(), |other| item.equals(other, meter))),
     }
