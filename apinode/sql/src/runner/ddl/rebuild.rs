@@ -157,13 +157,18 @@ impl Runner {
         let held = self.take_change_lock(rebuild.old.id);
         self.transaction.adopt(held);
         let (old, lock) = (&rebuild.old, if self.transaction.is_open() { Lock::Initial } else { Lock::None });
-        steps
+        let rows = steps
             .run_checking(
                 coverage.as_ref(),
                 context,
                 &mut Host { runner: self, old, shadow, lock, next_id: rebuild.next_id },
             )
-            .await
+            .await;
+        // A system restart can bring back rows that the copy had deleted from the shadow.
+        if rows.as_ref().is_err_and(|error| error.code == codes::DUPLICATE_KEY) {
+            self.check_restart()?;
+        }
+        rows
     }
 
     /// Waits until all data nodes accept writes to a table that has just been swapped in, or has dropped a column.
