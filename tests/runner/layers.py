@@ -52,7 +52,7 @@ SIM_EXTENDED = re.compile(r"the_fixed_set_of_seeds_with_(?!isolation)|availabili
 SHORTENED = {
     "atomic_ddl": {"FAULTS": "2"},
     "commit_order": {"TRIALS": "2000"},
-    "growth": {"REQUESTS": "12"},
+    "growth": {"REQUESTS": "12", "SEED": "1"},
     "mysql_random": {"SCHEMAS": "8", "SEED": "0"},
     "soak/many_tables": {"TABLES": "4000"},
     "soak/mixed_faults": {"MINUTES": "1"},

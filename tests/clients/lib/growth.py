@@ -14,7 +14,7 @@ import pymysql
 import suite
 import twofold_pb2 as tf
 import twofold_pb2_grpc
-from growing_requests import VALUE, Client, Refused, expanded, requests
+from growing_requests import COMMANDS, VALUE, Client, Refused, expanded, requests
 from pymysql.constants import COMMAND
 from redis_connection import until
 
@@ -66,7 +66,8 @@ def test_work_grows_with_the_request():
         source, excesses = random.Random(SEED), []
         chosen = source.sample(sorted(requests().items()), len(requests()))
         for name, request in chosen[: int(os.environ.get("REQUESTS", len(chosen)))]:
-            count = source.randrange(60, 100)
+            # Redis commands with few keys take a shorter path.
+            count = source.randrange(60, 100) * (4 if name in COMMANDS else 1)
             small, large = instructions(request, count), instructions(request, 10 * count)
             print(f"{small:11,} {large / small:5.1f} {name}", file=sys.stderr)
             excesses += [(name, count, small, large)] if large > GROWTH_MAX * small else []

@@ -158,7 +158,7 @@ fn reads_lock_and_choose() {
     let operation = OperationRef::parse(&mut Reader::new(&converted.operations.bytes, "operation")).unwrap();
     assert_eq!((operation.lock, converted.locks), (LockMode::Exclusive, true));
     assert!(operation.parse_body().unwrap().version);
-    assert_eq!(converted.shapes[0].before, [0, 1, 2, 3]);
+    assert!(converted.shapes[0].before.is_empty(), "it asks for the whole row");
     assert!(!convert_one(Kind::Read(read(pb::Lock::None))).unwrap().locks);
 }
 

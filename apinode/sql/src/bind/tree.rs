@@ -5,7 +5,9 @@ use std::sync::Arc;
 pub use twofold_expr::{expression::tree::Quantified, group::aggregate::Aggregate};
 use twofold_proto::schema::Schema;
 
-pub(crate) use super::queries::evaluation::{Frequency, References};
+pub(crate) use super::queries::evaluation::{
+    Frequency, References, assigns_variables, follows_input, values_follow_input,
+};
 use super::{Define, TableName, Transaction};
 pub use super::{
     commands::{

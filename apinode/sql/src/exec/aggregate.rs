@@ -18,14 +18,14 @@ use super::{
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
-    bind::{AggregateKind, tree::Aggregate},
+    bind::{
+        AggregateKind,
+        tree::{Aggregate, follows_input},
+    },
     budget::Kept,
     error::SqlError,
     expression::{Context, tree::Expr},
-    plan::{
-        operators::{Aggregation, AggregationRole, Node, Plan},
-        sequence::follows_input,
-    },
+    plan::operators::{Aggregation, AggregationRole, Node, Plan},
     types::SqlType,
     value::Datum,
 };

@@ -20,16 +20,18 @@ use super::{
         Sort, Subquery,
     },
     sequence::{
-        SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
-        index_order, primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
-        values_follow_input, without_merged_order,
+        SequenceKeys, ascending, first_row_aggregates, in_order, index_order, primary_key_order,
+        sequenced_sources, sorted_with_ties, uses_variables, without_merged_order,
     },
     zones::{indexed_times, stored, use_instants},
 };
 use crate::{
     bind::{
         self, AggregateKind, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
-        tree::{Apply, BoundTable, Given, Group, Order, Rows, Select, Window},
+        tree::{
+            Apply, BoundTable, Given, Group, Order, Rows, Select, Window, assigns_variables, follows_input,
+            values_follow_input,
+        },
     },
     error::{SqlError, codes},
     expression::{Binary, Conversion, tree::Expr},

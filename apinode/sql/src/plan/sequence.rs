@@ -19,7 +19,7 @@ use crate::{
         AggregateKind,
         tree::{
             Aggregate, BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order, Select, What,
-            Window, WindowFrame, WindowFunction,
+            Window, WindowFrame, WindowFunction, assigns_variables,
         },
     },
     error::SqlError,
@@ -68,29 +68,6 @@ pub(super) fn index_order<'e>(
 /// Whether an expression reads or assigns a user variable that the statement assigns.
 pub(crate) fn uses_variables(expr: &Expr) -> bool {
     contains(expr, &|part| matches!(part, Expr::Call(Function::Variable | Function::Assign, _)))
-}
-
-/// Whether a query itself assigns user variables.
-pub(crate) fn assigns_variables(select: &Select) -> bool {
-    let aggregates = select.group.iter().flat_map(|group| &group.aggregates);
-    let arguments = aggregates.filter_map(|aggregate| aggregate.argument.as_ref());
-    select.output.iter().map(|output| &output.expr).chain(&select.filter).chain(arguments).any(Expr::assigns)
-}
-
-/// Whether the value of an aggregate depends on the order of its rows.
-pub(crate) fn follows_input(aggregate: &Aggregate) -> bool {
-    aggregate.kind == AggregateKind::SameRow
-        || aggregate.concat.as_ref().is_some_and(|concat| concat.order.is_empty() || aggregate.distinct)
-        || aggregate.argument.as_ref().is_some_and(Expr::assigns)
-}
-
-/// Whether the values of a query's rows depend on the order in which it reads its tables.
-pub(crate) fn values_follow_input(select: &Select) -> bool {
-    // Of equal texts, DISTINCT keeps the first spelling.
-    let mut collations = select.distinct.iter().flatten().zip(&select.output);
-    collations.any(|(collation, output)| !collation.is_binary() && output.expr.bound_type().is_text())
-        || !select.windows.is_empty()
-        || select.group.iter().flat_map(|group| &group.aggregates).any(follows_input)
 }
 
 /// A derived table without its ORDER BY, if MySQL would merge it into the query that reads it.

@@ -7,10 +7,10 @@ use std::{cell::Cell, rc::Rc};
 
 use crate::{
     bind::{
-        Binder,
-        tree::{Made, Rows, Select, Source, What},
+        AggregateKind, Binder,
+        tree::{Aggregate, Made, Rows, Select, Source, What},
     },
-    plan::sequence::{assigns_variables, values_follow_input},
+    expression::tree::Expr,
 };
 
 /// The number of references to a common table expression, which they all share.
@@ -39,6 +39,29 @@ pub(crate) enum Frequency<'s> {
         /// or LIMIT of their reader may reach their scans.
         runs_first: bool,
     },
+}
+
+/// Whether a query itself assigns user variables.
+pub(crate) fn assigns_variables(select: &Select) -> bool {
+    let aggregates = select.group.iter().flat_map(|group| &group.aggregates);
+    let arguments = aggregates.filter_map(|aggregate| aggregate.argument.as_ref());
+    select.output.iter().map(|output| &output.expr).chain(&select.filter).chain(arguments).any(Expr::assigns)
+}
+
+/// Whether the value of an aggregate depends on the order of its rows.
+pub(crate) fn follows_input(aggregate: &Aggregate) -> bool {
+    aggregate.kind == AggregateKind::SameRow
+        || aggregate.concat.as_ref().is_some_and(|concat| concat.order.is_empty() || aggregate.distinct)
+        || aggregate.argument.as_ref().is_some_and(Expr::assigns)
+}
+
+/// Whether the values of a query's rows depend on the order in which it reads its tables.
+pub(crate) fn values_follow_input(select: &Select) -> bool {
+    // Of equal texts, DISTINCT keeps the first spelling.
+    let mut collations = select.distinct.iter().flatten().zip(&select.output);
+    collations.any(|(collation, output)| !collation.is_binary() && output.expr.bound_type().is_text())
+        || !select.windows.is_empty()
+        || select.group.iter().flat_map(|group| &group.aggregates).any(follows_input)
 }
 
 impl Made {
