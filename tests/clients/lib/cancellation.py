@@ -129,7 +129,7 @@ def open_stream(request):
 
 
 def test_grpc():
-    calls = []
+    calls, channels = [], []
     for text in STATEMENTS:
         request = tf.SqlRequest(sql=text, database="twofold")
         calls += [lambda api, request=request: api.Query(request)]
@@ -146,9 +146,12 @@ def test_grpc():
         def begin(start, closes=closes):
             channel = grpc.insecure_channel(f"127.0.0.1:{os.environ['GRPC_PORT']}")
             call = start(twofold_pb2_grpc.TwofoldStub(channel))
+            channels.append(channel)
             return lambda: channel.close() if closes else call.cancel()
 
         check_all(calls, begin)
+    for channel in channels:
+        channel.close()
 
 
 def test_a_write_that_times_out_loses_only_its_statement():

@@ -117,16 +117,21 @@ def test_prepared_statements_fit_or_are_refused():
 
 
 def test_waiting_queries_fit_or_are_refused():
-    with limited_node() as (client, _):
+    with limited_node() as (client, _), contextlib.ExitStack() as stack:
         client.sql("BEGIN; SELECT * FROM t WHERE id = 1 FOR UPDATE")
         address, options = f"127.0.0.1:{os.environ['GRPC_PORT']}", [("grpc.use_local_subchannel_pool", 1)]
-        stubs = [twofold_pb2_grpc.TwofoldStub(grpc.insecure_channel(address, options)) for _ in range(30)]
+        channels = [stack.enter_context(grpc.insecure_channel(address, options)) for _ in range(30)]
+        stubs = [twofold_pb2_grpc.TwofoldStub(channel) for channel in channels]
         request = tf.SqlRequest(sql="SELECT * FROM twofold.t WHERE id = 1 FOR SHARE")
         calls = [stub.Query(request) for stub in stubs for _ in range(100)]
         assert suite.raises(grpc.RpcError, lambda: list(calls[-1])).code() == grpc.StatusCode.RESOURCE_EXHAUSTED
         [[victim]] = Client().sql("SELECT MIN(id) FROM information_schema.processlist WHERE info LIKE '%FOR SHARE'")
         list(stubs[-1].Query(tf.SqlRequest(sql=f"KILL {victim}")))
         client.sql("COMMIT")
+        # Python can hang at its exit while calls are unfinished.
+        for call in calls:
+            with contextlib.suppress(grpc.RpcError):
+                list(call)
         until(lambda: len(client.sql("SHOW PROCESSLIST")) < 10)
 
 
