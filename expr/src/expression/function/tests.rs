@@ -99,7 +99,9 @@ fn results_and_work_are_bounded() {
     assert_eq!(code(Function::LPad, &["a".into(), huge, "b".into()]), codes::OUT_OF_SORT_MEMORY);
     assert_eq!(code(Function::JsonDepth, &[Datum::Text("[".repeat(100_000))]), codes::JSON_TOO_DEEP);
     let list = |item: &str| Datum::Text(format!("[{item}{}]", format!(",{item}").repeat(6000)));
-    assert_eq!(code(Function::JsonOverlaps, &[list("true"), list("null")]), codes::OUT_OF_SORT_MEMORY);
+    assert_eq!(call(Function::JsonOverlaps, &[list("true"), list("null")]), Ok(false.into()));
+    let nested_last = Datum::Text(list("true").text().replace(']', ",[null]]"));
+    assert_eq!(code(Function::JsonContains, &[nested_last, list("null")]), codes::OUT_OF_SORT_MEMORY);
     // Each pair nests the document one level deeper.
     let mut values = vec![Datum::from("[]")];
     values.extend(
