@@ -48,7 +48,8 @@ class Session(pymysql.Connection):
             return list(cursor.fetchall())
 
     def status(self, scope):
-        return {name: int(value) for name, value in self(f"SHOW {scope} STATUS") if not name.startswith("Ssl_")}
+        rows = self(f"SHOW {scope} STATUS")
+        return {name: int(value) for name, value in rows if not name.startswith(("Ssl_", "Compression"))}
 
     def command(self, code, payload=b""):
         self._execute_command(code, payload)
