@@ -80,7 +80,7 @@ def changes(**expected):
     before = sql.status("GLOBAL")
     yield
     after = sql.status("GLOBAL")
-    for name, amount in {"Questions": 1, "Queries": 1, "Com_show_status": 1, "Rows_sent": len(before) + 2}.items():
+    for name, amount in {"Questions": 1, "Queries": 1, "Com_show_status": 1, "Rows_sent": len(before) + 5}.items():
         after[name] -= amount
     found = {name: after[name] - before[name] for name in after.keys() - UNSTEADY if after[name] != before[name]}
     assert found == expected, found
