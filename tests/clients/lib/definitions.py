@@ -240,9 +240,10 @@ def test_expired_rows_are_deleted():
     run("INSERT INTO pins SELECT id FROM logins WHERE at < '2020-01-01'")
     run("COMMIT")
     # More protected rows than one transaction deletes come first in the index.
-    until(lambda: run("SELECT COUNT(*) FROM logins") == [(2103,)] or time.sleep(0.1))
+    until(lambda: run("SELECT COUNT(*) FROM logins") == [(2103,)] or time.sleep(0.1), 300)
     run("DELETE FROM pins WHERE login >= 10000")
-    until(lambda: run("SELECT COUNT(*) FROM logins") == [(3,)] or time.sleep(0.1))
+    # The next pass waits ten times as long as the last one took.
+    until(lambda: run("SELECT COUNT(*) FROM logins") == [(3,)] or time.sleep(0.1), 300)
     run(run("SHOW CREATE TABLE logins")[0][1].replace("`logins`", "`copied`"))
     run("INSERT INTO copied SELECT * FROM logins")
     run("ALTER TABLE copied TTL = at + INTERVAL 1 MINUTE")

@@ -61,8 +61,8 @@ class Connection:
         self.socket.close()
 
 
-def until(condition):
-    end = time.monotonic() + PATIENCE
+def until(condition, seconds=PATIENCE):
+    end = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < end, "the condition did not become true"
         time.sleep(0.01)
