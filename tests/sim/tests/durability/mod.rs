@@ -120,6 +120,11 @@ fn small_commits_overtake_a_large_one() {
 
 #[test]
 fn a_large_commit_leaves_the_last_segment_to_small_ones() {
+    [0, 274].into_iter().for_each(commit_beside_a_large_one);
+}
+
+/// `phase` shifts the large commit against the epochs, in milliseconds.
+fn commit_beside_a_large_one(phase: u64) {
     const SEGMENT_TIME: Duration = Duration::from_millis(100);
     let configure = |world: &mut World| world.speed.pace = Pace { slice: 300, least: 300 };
     let mut console = Console::with(config(2, 2, 1, 2, 128), false, configure);
@@ -130,8 +135,10 @@ fn a_large_commit_leaves_the_last_segment_to_small_ones() {
     for id in 0..1500 {
         console.run(&large, &format!("INSERT INTO big VALUES ({id}, REPEAT('x', 1000))"));
     }
-    console.world.fix_latency(Duration::from_micros(100));
+    // A simulated segment is smaller than the redo that may await a flush. At this latency, a flush takes only a part of one.
+    console.world.fix_latency(Duration::from_millis(1));
     console.world.redo_time = Some(Duration::from_micros(200));
+    console.pass(Duration::from_millis(phase));
     console.world.segment_time = Some(SEGMENT_TIME);
     let began = console.world.now();
     console.start(&large, "COMMIT");
@@ -143,7 +150,6 @@ fn a_large_commit_leaves_the_last_segment_to_small_ones() {
         if large.has_reply() {
             break;
         }
-        console.pass(Duration::from_millis(2));
     }
     assert!(console.finish(&large).is_ok());
     assert!(console.world.now().since(began) > SEGMENT_TIME, "the large commit has needed no new segment");
@@ -321,6 +327,8 @@ fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
     console.start(&session, "UPDATE t SET v = v + 1 WHERE id = 1");
     console.pass(MOMENT);
     data.iter().for_each(|&place| console.world.kill(place, true));
+    // Until the client knows of the restart, healing could deliver the reply after all.
+    console.pass(Duration::from_secs(2));
     console.world.heal();
     let reply = console.finish(&session);
     console.until(|console| are_all_up(&console.world));
@@ -330,36 +338,44 @@ fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
 
 #[test]
 fn the_replicas_of_a_new_view_close_an_epoch_again() {
+    // The commit's number of hops depends on the placement of its rows, so each moment is tried.
+    let is_ever_early = |mutation| (0..8).any(|hops| answers_across_views(mutation, hops));
+    assert!(!is_ever_early(None));
+    assert!(is_ever_early(Some(Mutation::CloseAcrossViews)));
+}
+
+/// Whether a waiting read is answered after a failover, although the surviving replicas cannot reach each other.
+/// The first link fails once the commit has made so many hops.
+fn answers_across_views(mutation: Option<Mutation>, hops: u32) -> bool {
     const HOP: Duration = Duration::from_millis(2);
-    for (mutation, has_waited) in [(None, true), (Some(Mutation::CloseAcrossViews), false)] {
-        // The periodic flushes come too late to make the epoch safe.
-        let config = ClusterConfig { flush_ms: 1000, epoch_ms: 500, ..config(3, 3, 1, 2, 8) };
-        let mutate =
-            |world: &mut World| *world = World::new(config.clone(), &[1; 3], Random::new(1), mutation, None);
-        let mut console = Console::with(config.clone(), false, mutate);
-        let (writer, reader) = (console.connect(0), console.connect(1));
-        console.run(&writer, "CREATE TABLE t (id INT PRIMARY KEY, v INT)");
-        console.run(&writer, "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)");
-        console.run(&reader, "SELECT v FROM t");
-        console.run(&writer, "BEGIN");
-        console.run(&writer, "UPDATE t SET v = 1 WHERE id IN (1, 2, 3)");
-        console.pass(Duration::from_secs(2));
-        console.world.fix_latency(HOP);
-        console.world.redo_time = Some(Duration::from_micros(200));
-        let [first, second, third] = console.world.places(Kind::Data)[..] else { panic!("three data nodes") };
-        // The third node hears from the second that the commit's epoch is decided, but not from the first.
-        console.start(&writer, "COMMIT");
-        console.pass(Duration::from_millis(9));
-        console.world.block(first, third);
-        console.pass(10 * HOP);
-        console.start(&reader, "SELECT v FROM t WHERE id = 1");
-        console.pass(10 * HOP);
-        assert!(!reader.has_reply());
-        console.world.block(second, third);
-        console.world.kill(first, false);
-        console.pass(100 * HOP);
-        assert_eq!(!reader.has_reply(), has_waited, "{mutation:?}");
-        console.world.heal();
-        assert_eq!(console.finish(&reader), Ok(vec![vec![1]]));
-    }
+    // The periodic flushes come too late to make the epoch safe.
+    let config = ClusterConfig { flush_ms: 1000, epoch_ms: 500, ..config(3, 3, 1, 2, 8) };
+    let mutate =
+        |world: &mut World| *world = World::new(config.clone(), &[1; 3], Random::new(1), mutation, None);
+    let mut console = Console::with(config.clone(), false, mutate);
+    let (writer, reader) = (console.connect(0), console.connect(1));
+    console.run(&writer, "CREATE TABLE t (id INT PRIMARY KEY, v INT)");
+    console.run(&writer, "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)");
+    console.run(&reader, "SELECT v FROM t");
+    console.run(&writer, "BEGIN");
+    console.run(&writer, "UPDATE t SET v = 1 WHERE id IN (1, 2, 3)");
+    console.pass(Duration::from_secs(2));
+    console.world.fix_latency(HOP);
+    console.world.redo_time = Some(Duration::from_micros(200));
+    let [first, second, third] = console.world.places(Kind::Data)[..] else { panic!("three data nodes") };
+    // The third node hears from the second that the commit's epoch is decided, but not from the first.
+    console.start(&writer, "COMMIT");
+    console.pass(HOP * hops + HOP / 2);
+    console.world.block(first, third);
+    console.pass(10 * HOP);
+    console.start(&reader, "SELECT v FROM t WHERE id = 1");
+    console.pass(10 * HOP);
+    let was_waiting = !reader.has_reply();
+    console.world.block(second, third);
+    console.world.kill(first, false);
+    console.pass(100 * HOP);
+    let is_answered = was_waiting && reader.has_reply();
+    console.world.heal();
+    assert_eq!(console.finish(&reader), Ok(vec![vec![1]]));
+    is_answered
 }
