@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import grpc
@@ -114,6 +115,21 @@ def test_prepared_statements_fit_or_are_refused():
         assert suite.raises(pymysql.Error, lambda: [prepare(count) for count in range(600)]).args[0] == 1297
         client.sql("BEGIN; UPDATE t SET v = 0 WHERE id = 1; COMMIT; DEALLOCATE PREPARE s0")
         prepare(0)
+
+
+def test_an_applier_waits_for_memory():
+    with limited_node() as (client, _), ThreadPoolExecutor() as pool:
+        applier = Client()
+        applier.sql("SET twofold_replica = 1")
+        text = expanded(VALUE.format("COALESCE(v, «#|,»)"), 5000)
+        with contextlib.suppress(Refused):
+            for count in range(600):
+                client.sql(f"PREPARE s{count} FROM '{text}'")
+        suite.raises(Refused, lambda: client.sql(text))
+        reply = pool.submit(applier.sql, text)
+        assert not wait([reply], timeout=1).done
+        client.sql("DEALLOCATE PREPARE s0; DEALLOCATE PREPARE s1")
+        assert reply.result() == ((2,),)
 
 
 def test_waiting_queries_fit_or_are_refused():

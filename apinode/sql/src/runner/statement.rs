@@ -39,6 +39,8 @@ const BIND_ATTEMPTS: u32 = 32;
 /// is behind, and the error does not always say which.
 const CATALOG_WAITS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
+/// How long an applier waits for the memory of a long statement.
+const APPLIER_WAIT: Duration = Duration::from_secs(10);
 /// See [`Attempt::takeover_wait`]. All pauses together take about 2 s.
 const TAKEOVER_WAIT_STEP: Duration = Duration::from_millis(5);
 
@@ -150,11 +152,31 @@ impl Runner {
     }
 
     /// Parses a client's statement, and reserves the memory for running it unless it is short. COMMIT and KILL therefore work
-    /// without free memory. Appliers are not charged either, because they cannot skip a statement.
+    /// without free memory.
     pub(super) fn parse(&self, text: &str) -> Result<(Parsed, Option<Kept>), SqlError> {
         if text.len() <= template::TEXT_MAX || self.session.is_internal() || self.session.is_replica {
             return Ok((parse_in(text, self.session.sql_mode)?, None));
         }
+        self.parse_charged(text)
+    }
+
+    /// Likewise for an applier, which cannot skip a statement and so waits for memory. In the end it exceeds the budget, because
+    /// the statement may never fit, or the memory may belong to sessions that wait for its locks.
+    async fn parse_for_applier(&self, text: &str) -> Result<(Parsed, Option<Kept>), SqlError> {
+        let deadline = self.handle().now() + APPLIER_WAIT;
+        let mut pause = Duration::from_millis(10);
+        while text.len() > template::TEXT_MAX && self.handle().now() < deadline {
+            match self.parse_charged(text) {
+                Err(error) if error.code == codes::TEMPORARY => self.handle().sleep(pause).await,
+                Err(_) => break,
+                parsed => return parsed,
+            }
+            pause = (2 * pause).min(APPLIER_WAIT / 10);
+        }
+        self.parse(text)
+    }
+
+    fn parse_charged(&self, text: &str) -> Result<(Parsed, Option<Kept>), SqlError> {
         let mut memory = Kept::with_limit(self.share.clone(), usize::MAX);
         let parsed = parse_within(text, self.session.sql_mode, memory.free())?;
         // Long literals are charged again when they are evaluated.
@@ -351,7 +373,10 @@ impl Runner {
                     return Ok(statement);
                 }
                 self.count(Counter::PlanCacheMisses);
-                let (parsed, memory) = self.parse(text)?;
+                let (parsed, memory) = match self.session.is_replica {
+                    true => Box::pin(self.parse_for_applier(text)).await?,
+                    false => self.parse(text)?,
+                };
                 let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
