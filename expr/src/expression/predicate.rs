@@ -28,8 +28,9 @@ impl Expr {
                 }
             }
             Expr::Collated(inner, collator) => context.with_collator(*collator, || inner.truth(row, context)),
-            Expr::All(list) => logic(list, row, context, false),
-            Expr::Any(list) => logic(list, row, context, true),
+            Expr::All(list) => logic(list.iter(), row, context, false),
+            Expr::Any(list) if list.len() >= long_list::LENGTH_MIN => long_disjunction(list, row, context),
+            Expr::Any(list) => logic(list.iter(), row, context, true),
             Expr::Unary(Unary::Not, inner) => Ok(inner.truth(row, context)?.map(|truth| !truth)),
             Expr::Unary(Unary::IsTrue, inner) => Ok(Some(inner.truth(row, context)? == Some(true))),
             Expr::Unary(Unary::IsFalse, inner) => Ok(Some(inner.truth(row, context)? == Some(false))),
@@ -90,7 +91,12 @@ fn comparison(operator: Binary, a: &Datum, b: &Datum, context: &Context<'_>) -> 
 }
 
 /// AND (`until` a part is false), OR (`until` one is true); else NULL if a part is.
-fn logic(list: &[Expr], row: &[Datum], context: &Context<'_>, until: bool) -> Truth {
+fn logic<'e>(
+    list: impl Iterator<Item = &'e Expr>,
+    row: &[Datum],
+    context: &Context<'_>,
+    until: bool,
+) -> Truth {
     let mut unknown = false;
     for part in list {
         match part.truth(row, context)? {
@@ -100,6 +106,14 @@ fn logic(list: &[Expr], row: &[Datum], context: &Context<'_>, until: bool) -> Tr
         }
     }
     Ok((!unknown).then_some(!until))
+}
+
+#[inline(never)]
+fn long_disjunction(list: &Arc<Vec<Expr>>, row: &[Datum], context: &Context<'_>) -> Truth {
+    match context.long_lists.candidates(list, row, context) {
+        Some(positions) => logic(positions.into_iter().map(|at| &list[at]), row, context, true),
+        None => logic(list.iter(), row, context, true),
+    }
 }
 
 fn in_list(of: &Datum, list: &Arc<Vec<Expr>>, row: &[Datum], context: &Context<'_>) -> Truth {

@@ -64,7 +64,7 @@ impl PartialOrd for Sorted {
 
 /// Values that have one order and one hash function among themselves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Domain {
+pub(super) enum Domain {
     Exact,
     Double,
     /// Text under a collation that is not binary.
@@ -76,7 +76,7 @@ enum Domain {
 
 impl Domain {
     /// `None` for NULL.
-    fn of(value: &Datum, collation: Collator) -> Option<Domain> {
+    pub fn of(value: &Datum, collation: Collator) -> Option<Domain> {
         Some(match value {
             Datum::Null => return None,
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Domain::Exact,

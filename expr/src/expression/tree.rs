@@ -42,8 +42,8 @@ pub enum Expr {
     Binary(Binary, Box<Expr>, Box<Expr>),
     /// `AND` of all.
     All(Vec<Expr>),
-    /// `OR` of all.
-    Any(Vec<Expr>),
+    /// `OR` of all. A context recognizes a long list by its address.
+    Any(Arc<Vec<Expr>>),
     /// `IN` a list. A context recognizes a long list by its address.
     In(Box<Expr>, Arc<Vec<Expr>>),
     /// `BETWEEN` two.
@@ -71,6 +71,11 @@ pub enum Expr {
 }
 
 impl Expr {
+    /// `OR` of these.
+    pub fn any(parts: Vec<Expr>) -> Expr {
+        Expr::Any(parts.into())
+    }
+
     /// NULL.
     pub const NULL: Expr = Expr::Constant(Datum::Null, SqlType::Null);
 
@@ -119,11 +124,10 @@ impl Expr {
                 call(left);
                 call(right);
             }
-            Expr::All(list)
-            | Expr::Any(list)
-            | Expr::Call(_, list)
-            | Expr::Named(_, list)
-            | Expr::Awaited(_, list) => list.iter().for_each(call),
+            Expr::Any(list) => list.iter().for_each(call),
+            Expr::All(list) | Expr::Call(_, list) | Expr::Named(_, list) | Expr::Awaited(_, list) => {
+                list.iter().for_each(call)
+            }
             Expr::In(of, list) => {
                 call(of);
                 list.iter().for_each(call);
@@ -171,7 +175,7 @@ impl Expr {
                 Expr::Like(Box::new(replace(*of)?), Box::new(replace(*pattern)?), escape)
             }
             Expr::All(parts) => Expr::All(list(parts, replace)?),
-            Expr::Any(parts) => Expr::Any(list(parts, replace)?),
+            Expr::Any(parts) => Expr::any(list(Arc::unwrap_or_clone(parts), replace)?),
             Expr::Call(function, arguments) => Expr::Call(function, list(arguments, replace)?),
             Expr::Named(function, arguments) => Expr::Named(function, list(arguments, replace)?),
             Expr::Awaited(call, arguments) => Expr::Awaited(call, list(arguments, replace)?),

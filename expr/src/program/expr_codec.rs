@@ -297,8 +297,12 @@ pub(super) fn put_expr(expr: &Expr, out: &mut Vec<u8>) {
             start(BINARY_OPERATOR, &[left, right]);
             put_choice(&BINARY, *operator, out);
         }
-        Expr::All(list) | Expr::Any(list) => {
-            start(if matches!(expr, Expr::All(_)) { ALL } else { ANY }, &[]);
+        Expr::All(list) => {
+            start(ALL, &[]);
+            put_exprs(list, out);
+        }
+        Expr::Any(list) => {
+            start(ANY, &[]);
             put_exprs(list, out);
         }
         Expr::In(of, list) => {
@@ -372,7 +376,7 @@ pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr
             Expr::Binary(read_choice(&BINARY, reader)?, left, right)
         }
         ALL => Expr::All(read_list(reader, child)?),
-        ANY => Expr::Any(read_list(reader, child)?),
+        ANY => Expr::any(read_list(reader, child)?),
         IN => Expr::In(boxed(reader)?, read_list(reader, child)?.into()),
         BETWEEN => Expr::Between(boxed(reader)?, Box::new((child(reader)?, child(reader)?))),
         LIKE => Expr::Like(boxed(reader)?, boxed(reader)?, read_option(reader, escape)?),

@@ -38,7 +38,8 @@ impl StoredTest {
             (Expr::Unary(Unary::Not, expr), Condition::Not(condition)) => {
                 StoredTest::of(expr, condition, sources, !wanted)
             }
-            (Expr::All(exprs) | Expr::Any(exprs), Condition::Logic { parts, until }) => {
+            (_, Condition::Logic { parts, until }) => {
+                let exprs = if let Expr::Any(exprs) = expr { exprs } else { expr.conjuncts() };
                 let parts =
                     exprs.iter().zip(parts).map(|(expr, part)| StoredTest::of(expr, part, sources, wanted));
                 // A negation exchanges AND and OR.

@@ -139,7 +139,7 @@ fn seeds() -> Vec<Vec<u8>> {
         Expr::Convert(Box::new(column(3)), Conversion::Exact),
         Expr::Case(None, vec![(column(5), Expr::Cast(Box::new(column(4)), SqlType::Date))], None),
     ];
-    let filter = vec![Expr::Any(vec![
+    let filter = vec![Expr::any(vec![
         Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated_by(Some(Collator::AI_CI)),
         Expr::In(Box::new(column(2)), vec![number("1"), number("2.5")].into()),
         Expr::Between(Box::new(column(0)), Box::new((number("0"), number("9")))),

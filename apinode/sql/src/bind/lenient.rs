@@ -96,6 +96,6 @@ impl Binder<'_> {
             of @ SqlType::DateTime(_) if is_required => Expr::Constant(Datum::DateTime(ZERO), of),
             _ => return Ok(is_null),
         };
-        Ok(Expr::Any(vec![is_null, Expr::binary(Binary::Equal, bound, zero)]))
+        Ok(Expr::any(vec![is_null, Expr::binary(Binary::Equal, bound, zero)]))
     }
 }

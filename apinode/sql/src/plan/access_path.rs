@@ -196,7 +196,7 @@ fn values_of_all(
     'parts: for part in filter.conjuncts() {
         let Expr::Any(alternatives) = part else { continue };
         let mut all = Vec::new();
-        for alternative in alternatives {
+        for alternative in alternatives.iter() {
             match values_of_each(table, columns, alternative, context)? {
                 Some(values) if all.len() + values.len() <= KEYS_MAX => all.extend(values),
                 _ => continue 'parts,
@@ -267,7 +267,7 @@ pub(super) fn values_of(
             // With further conjuncts in its branches, each column's values would be combined with those of other branches.
             Expr::Any(branches) if branches.iter().all(|branch| branch.conjuncts().len() == 1) => {
                 let mut all = Vec::new();
-                for branch in branches {
+                for branch in branches.iter() {
                     match values_of(table, column, branch.conjuncts(), context)? {
                         Some(values) if all.len() + values.len() <= KEYS_MAX => all.extend(values),
                         _ => continue 'parts,

@@ -64,9 +64,9 @@ impl Lowering<'_> {
         Some(match (has_null, comparison.all) {
             (None, _) => among,
             (Some(has_null), true) => {
-                Expr::All(vec![among, Expr::Any(vec![has_null.negated(true), Expr::NULL])])
+                Expr::All(vec![among, Expr::any(vec![has_null.negated(true), Expr::NULL])])
             }
-            (Some(has_null), false) => Expr::Any(vec![among, Expr::All(vec![has_null, Expr::NULL])]),
+            (Some(has_null), false) => Expr::any(vec![among, Expr::All(vec![has_null, Expr::NULL])]),
         })
     }
 }

@@ -20,7 +20,7 @@ const DEPTH_MAX: usize = 8;
 /// Values of a subquery that data nodes compare a column with.
 const SET_MAX: usize = 256;
 /// The values of an IN, or the branches of an OR. Data nodes try them one by one, and the API node looks values up.
-const ALTERNATIVES_MAX: usize = 1024;
+const ALTERNATIVES_MAX: usize = 256;
 
 /// How much of a condition the data nodes look at. What they do not is looked at here, of all rows that they send.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -102,7 +102,7 @@ fn condition(
         Expr::Any(parts) if parts.len() <= ALTERNATIVES_MAX => {
             let mut list = FilterBuilder::new();
             let mut least = Pushed::All;
-            for part in parts {
+            for part in parts.iter() {
                 // Each is one condition of the list, or the list would not hold as often as it should.
                 let mut one = FilterBuilder::new();
                 least = least.min(condition(table, part, context, &mut one, deeper)?);

@@ -54,11 +54,13 @@ pub(super) fn disjunction(
         own.keys().is_some() || own.candidates().iter().any(is_new)
     };
     let ors = conjuncts.iter().enumerate().filter_map(|(position, part)| match part {
-        Expr::Any(branches) if (2..=BRANCHES_MAX).contains(&branches.len()) => Some((position, branches)),
+        Expr::Any(branches) if (2..=BRANCHES_MAX).contains(&branches.len()) => {
+            Some((position, &branches[..]))
+        }
         _ => None,
     });
     let serves =
-        |(position, branches): &(usize, &Vec<Expr>)| branches.iter().all(|branch| gains(*position, branch));
+        |(position, branches): &(usize, &[Expr])| branches.iter().all(|branch| gains(*position, branch));
     ors.take(TRIED_MAX).find(serves).map(|(position, _)| position)
 }
 
@@ -80,7 +82,7 @@ pub(super) fn branches(scan: &Scan, position: usize, context: &Context<'_>) -> M
         (estimate.cost - locking(&own, estimate.rows), own)
     };
     let mut groups: Vec<(Preference, Vec<Expr>)> = Vec::new();
-    for branch in branches {
+    for branch in branches.iter() {
         let preference = planned(vec![branch.clone()]).1.preference;
         // Different unique keys have no preference, and cannot share a scan.
         match groups.iter_mut().find(|(own, _)| *own == preference && preference != Preference::ByRule) {
@@ -91,7 +93,7 @@ pub(super) fn branches(scan: &Scan, position: usize, context: &Context<'_>) -> M
     let (mut merge, mut earlier) = (Merge { scans: Vec::new(), cost: -REQUEST }, Vec::new());
     let count = groups.len();
     for (_, mut group) in groups {
-        let condition = if group.len() == 1 { group.remove(0) } else { Expr::Any(group) };
+        let condition = if group.len() == 1 { group.remove(0) } else { Expr::any(group) };
         let (cost, mut own) = planned(vec![condition.clone()]);
         let conditions = own.filter.iter().flat_map(Expr::conjuncts).chain(&earlier);
         own.filter = conjunction(conditions.cloned().collect());

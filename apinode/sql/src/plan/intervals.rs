@@ -78,7 +78,8 @@ impl Derivation<'_> {
 
 fn terms(condition: &Expr) -> usize {
     match condition.split_collated().0 {
-        Expr::All(parts) | Expr::Any(parts) => parts.iter().map(terms).sum(),
+        Expr::All(parts) => parts.iter().map(terms).sum(),
+        Expr::Any(parts) => parts.iter().map(terms).sum(),
         Expr::In(_, list) => list.len(),
         _ => 1,
     }

@@ -78,5 +78,5 @@ fn has_type(column: &Expr, kind: Type) -> Expr {
     let codes = (0..=u8::MAX).filter(|code| KeyType::of_kind(*code) == Some(kind.into()));
     let mut tests: Vec<_> =
         codes.map(|code| Expr::binary(Binary::Equal, column.clone(), integer(code.into()))).collect();
-    if tests.len() == 1 { tests.remove(0) } else { Expr::Any(tests) }
+    if tests.len() == 1 { tests.remove(0) } else { Expr::any(tests) }
 }

@@ -1,5 +1,7 @@
 //! Restates a scan's conditions in forms from which index ranges can be derived. The results hold for any placeholder values.
 
+use std::sync::Arc;
+
 use crate::{
     expression::{Binary, Unary, tree::Expr},
     rewrite::conditions::column,
@@ -19,7 +21,7 @@ fn normalized(condition: Expr, is_negated: bool) -> Expr {
     match condition {
         Expr::Unary(Unary::Not, inner) => normalized(*inner, !is_negated),
         Expr::All(parts) => list(parts, !is_negated, is_negated),
-        Expr::Any(parts) => list(parts, is_negated, is_negated),
+        Expr::Any(parts) => list(Arc::unwrap_or_clone(parts), is_negated, is_negated),
         Expr::Collated(..)
             if is_negated
                 && let (inner, collator) = condition.split_collated()
@@ -40,11 +42,11 @@ fn list(parts: Vec<Expr>, is_conjunction: bool, is_negated: bool) -> Expr {
     for part in parts {
         match normalized(part, is_negated) {
             Expr::All(inner) if is_conjunction => all.extend(inner),
-            Expr::Any(inner) if !is_conjunction => all.extend(inner),
+            Expr::Any(inner) if !is_conjunction => all.extend(Arc::unwrap_or_clone(inner)),
             other => all.push(other),
         }
     }
-    if is_conjunction { Expr::All(all) } else { Expr::Any(all) }
+    if is_conjunction { Expr::All(all) } else { Expr::any(all) }
 }
 
 fn is_invertible(condition: &Expr) -> bool {

@@ -234,7 +234,7 @@ impl Lowering<'_> {
         conditions.extend(self.has_null(plan, value).map(|has_null| has_null.negated(true)));
         if !self.is_not_null(of) {
             let is_empty = self.exists(plan.clone()).negated(true);
-            conditions.push(Expr::Any(vec![is(Unary::IsNull, of.clone()).negated(true), is_empty]));
+            conditions.push(Expr::any(vec![is(Unary::IsNull, of.clone()).negated(true), is_empty]));
         }
         conditions
     }

@@ -53,7 +53,7 @@ pub fn restated(condition: Expr, zone: &TimeZone) -> Expr {
     match condition {
         _ if zone.is_utc() => condition,
         Expr::All(parts) => Expr::All(each(parts)),
-        Expr::Any(parts) => Expr::Any(each(parts)),
+        Expr::Any(parts) => Expr::any(each(std::sync::Arc::unwrap_or_clone(parts))),
         _ if zone.fixed_offset().is_some() => shifted(&condition, zone).unwrap_or(condition),
         // Local times repeat when the clocks go back, so instants only narrow the search.
         _ => {

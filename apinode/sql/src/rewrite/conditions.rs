@@ -90,7 +90,7 @@ pub fn split(condition: Expr, out: &mut Vec<Expr>) {
             // A branch with nothing left makes the OR true.
             let rest: Option<Vec<Expr>> = branches.iter().map(rest).collect();
             common.into_iter().for_each(|part| split(part, out));
-            out.extend(rest.map(Expr::Any));
+            out.extend(rest.map(Expr::any));
         }
         other => out.push(other),
     }
@@ -101,7 +101,7 @@ pub fn implied(condition: &Expr, columns: &BTreeSet<ColumnId>) -> Option<Expr> {
     let Expr::Any(branches) = condition else { return None };
     let is_own = |part: &&Expr| !part.is_constant() && reads_only(part, columns);
     let own = |branch: &Expr| conjunction(branch.conjuncts().iter().filter(is_own).cloned().collect());
-    branches.iter().map(own).collect::<Option<_>>().map(Expr::Any)
+    branches.iter().map(own).collect::<Option<_>>().map(Expr::any)
 }
 
 /// The sides of an equality that a hash table can test, and its collation.

@@ -85,6 +85,6 @@ fn every_named_function_has_its_own_encoding() {
 #[test]
 fn marks_count_toward_the_limits() {
     let is_same = |collator| Expr::binary(Binary::Equal, TEXT, TEXT).collated_by(Some(collator));
-    let any = |collator| Expr::Any(vec![is_same(collator); 600]);
+    let any = |collator| Expr::any(vec![is_same(collator); 600]);
     assert!(is_pushable(&any(Collator::AS_CI)) && !is_pushable(&any(Collator::AS_CS)));
 }

@@ -222,7 +222,7 @@ fn any_condition() -> impl Strategy<Value = Expr> {
         let parts = prop::collection::vec(inner.clone(), 0..3);
         prop_oneof![
             parts.clone().prop_map(Expr::All),
-            parts.prop_map(Expr::Any),
+            parts.prop_map(Expr::any),
             inner.prop_map(|inner| inner.negated(true))
         ]
     });

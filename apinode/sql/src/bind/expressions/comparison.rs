@@ -318,7 +318,7 @@ impl Binder<'_> {
                 let collation = self.collation_of(items.iter().chain([&of]), names)?;
                 Expr::In(Box::new(of), items.into()).collated_by(collation)
             }
-            (None, conditions) => Expr::Any(conditions),
+            (None, conditions) => Expr::any(conditions),
         })
     }
 

@@ -1,8 +1,10 @@
 //! Expressions.
 
+use std::sync::Arc;
+
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 
-use super::{comparison::Construct, data_type::cast_type, json, names::Names, subquery::Answer};
+use super::{comparison::Construct, data_type::cast_type, names::Names, subquery::Answer};
 use crate::{
     bind::{Binder, constant},
     collator,
@@ -88,7 +90,7 @@ impl Binder<'_> {
                     _ => Err(operand_columns(row.len())),
                 };
                 let any: Result<Vec<Expr>, SqlError> = list.iter().map(equal).collect();
-                Ok(Expr::Any(any?).negated(*negated))
+                Ok(Expr::any(any?).negated(*negated))
             }
             Ast::InList { expr, list, negated } => {
                 let (of, mut items) = (bind(expr)?, Vec::with_capacity(list.len()));
@@ -281,11 +283,11 @@ impl Binder<'_> {
         for part in parts.into_iter().rev() {
             match self.condition(part, names)? {
                 Expr::All(list) if is_and => bound.extend(list),
-                Expr::Any(list) if !is_and => bound.extend(list),
+                Expr::Any(list) if !is_and => bound.extend(Arc::unwrap_or_clone(list)),
                 other => bound.push(other),
             }
         }
-        Ok(if is_and { Expr::All(bound) } else { Expr::Any(bound) })
+        Ok(if is_and { Expr::All(bound) } else { Expr::any(bound) })
     }
 
     fn identifier(&self, ident: &ast::Ident, names: &Names<'_>) -> Result<Expr, SqlError> {
@@ -363,7 +365,7 @@ impl Binder<'_> {
         };
         let strict = match operator {
             Binary::Equal | Binary::NullSafeEqual => return each(operator, pairs).map(Expr::All),
-            Binary::NotEqual => return each(operator, pairs).map(Expr::Any),
+            Binary::NotEqual => return each(operator, pairs).map(Expr::any),
             Binary::Less | Binary::LessOrEqual => Binary::Less,
             Binary::Greater | Binary::GreaterOrEqual => Binary::Greater,
             _ => return Err(operand_columns(1)),
@@ -380,7 +382,7 @@ impl Binder<'_> {
             }
             any.push(Expr::All(all));
         }
-        Ok(Expr::Any(any))
+        Ok(Expr::any(any))
     }
 }
 

@@ -121,7 +121,7 @@ impl Binder<'_> {
         // No hash table can find such rows, so the subquery runs for each row. Without a NULL on either side, it ends at once.
         let mut nulls = self.rows_of(query, names)?;
         nulls.require(any_null(nulls.output.iter().map(|output| output.expr.clone())));
-        let has_null = Expr::Any(vec![any_null(row.iter().cloned()), self.has_row(nulls, names)?]);
+        let has_null = Expr::any(vec![any_null(row.iter().cloned()), self.has_row(nulls, names)?]);
         self.copied(&has_null)?;
         select.given.push(Given::Outer(has_null));
         select.require(Expr::Given(select.given.len() - 1, SqlType::BIGINT));
@@ -188,7 +188,7 @@ impl Binder<'_> {
 }
 
 fn any_null(values: impl Iterator<Item = Expr>) -> Expr {
-    Expr::Any(values.map(|value| Expr::Unary(Unary::IsNull, Box::new(value))).collect())
+    Expr::any(values.map(|value| Expr::Unary(Unary::IsNull, Box::new(value))).collect())
 }
 
 fn only_output(expr: Expr) -> Vec<Output> {
