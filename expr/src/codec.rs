@@ -8,6 +8,7 @@ use twofold_proto::wire::{Malformed, Reader, Writer};
 use crate::{
     batch::Batch,
     decimal::{Decimal, SCALE_MAX},
+    expression::json::typed,
     value::Datum,
     wide::Wide,
 };
@@ -24,6 +25,8 @@ const DATE: u8 = 8;
 const DATE_TIME: u8 = 9;
 const TIME: u8 = 10;
 const WIDE: u8 = 11;
+/// From cluster version 25.
+const JSON: u8 = 12;
 
 /// Appends a batch.
 pub fn put_batch(batch: &Batch, out: &mut Vec<u8>) {
@@ -91,6 +94,10 @@ pub fn put_datum(value: &Datum, out: &mut Vec<u8>) {
             put_bytes(&value.digit_bytes(), out);
             out.put_varint(value.scale());
         }
+        Datum::Json(_, marked) => {
+            out.push(JSON);
+            put_bytes(marked.as_bytes(), out);
+        }
     }
 }
 
@@ -115,6 +122,7 @@ pub fn read_datum(reader: &mut Reader<'_>) -> Result<Datum, Malformed> {
             _ => return Err(Malformed("value: not finite")),
         },
         TEXT => Datum::Text(read_text(reader)?.to_owned()),
+        JSON => typed::datum(read_text(reader)?.to_owned()),
         BINARY => Datum::Binary(read_bytes(reader)?.to_vec()),
         DATE => Datum::Date(read_signed(reader)?.try_into().map_err(|_| Malformed("value: date"))?),
         DATE_TIME => Datum::DateTime(read_signed(reader)?),

@@ -59,7 +59,7 @@ fn word(value: &Datum) -> u64 {
         Datum::Date(days) => temporal::date_time(*days, 0) as u64,
         // Adding zero turns -0.0 into 0.0.
         Datum::Double(value) => (value + 0.0).to_bits(),
-        Datum::Text(text) => bytes_word(text.as_bytes()),
+        Datum::Text(text) | Datum::Json(text, _) => bytes_word(text.as_bytes()),
         Datum::Binary(bytes) => bytes_word(bytes),
         Datum::Decimal(value) => decimal_word(value.digits, value.scale.into()),
         Datum::Wide(value) => wide_word(value),
@@ -120,7 +120,11 @@ pub fn equal_values(a: &Datum, b: &Datum) -> bool {
 }
 
 fn equal_others(a: &Datum, b: &Datum) -> bool {
-    class(a) == class(b) && a.sort_order(b).is_eq()
+    match a {
+        // Equal texts can have values of different types.
+        Datum::Json(..) => a == b,
+        _ => class(a) == class(b) && a.sort_order(b).is_eq(),
+    }
 }
 
 /// Avoids the call to `memcmp` for the one-letter codes that are common as keys.
@@ -140,6 +144,7 @@ fn class(value: &Datum) -> u8 {
         Datum::Text(_) | Datum::Binary(_) => 3,
         Datum::Date(_) | Datum::DateTime(_) => 4,
         Datum::Time(_) => 5,
+        Datum::Json(..) => 6,
     }
 }
 
@@ -273,7 +278,7 @@ impl Fold {
     #[inline]
     pub fn apply_into(self, value: &Datum, folded: &mut Datum) {
         match (self, value) {
-            (Fold::Text(collation), Datum::Text(text)) if !collation.is_binary() => {
+            (Fold::Text(collation), Datum::Text(text) | Datum::Json(text, _)) if !collation.is_binary() => {
                 if let Datum::Binary(key) = folded {
                     key.clear();
                     collation.put_sort_key(text, key);
@@ -281,7 +286,9 @@ impl Fold {
                     *folded = Datum::Binary(collation.sort_key(text));
                 }
             }
-            (Fold::Json, Datum::Text(_)) => *folded = Datum::Binary(json::sort_key(value, SqlType::Json)),
+            (Fold::Json, Datum::Text(_) | Datum::Json(..)) => {
+                *folded = Datum::Binary(json::sort_key(value, SqlType::Json))
+            }
             _ => folded.assign(value),
         }
     }

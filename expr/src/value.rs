@@ -6,6 +6,7 @@ use twofold_proto::{collation::Collator, schema::ColumnType, value::ValueRef};
 
 use super::{
     decimal::Decimal,
+    expression::json,
     temporal,
     types::SqlType,
     wide::{Rounding, Wide},
@@ -37,6 +38,9 @@ pub enum Datum {
     Time(i64),
     /// An exact number that does not fit a [`Decimal`].
     Wide(Box<Wide>),
+    /// A JSON document with dates, times, binary strings or decimals: its text, and the same text with their types marked.
+    /// Only JSON functions, comparisons and columns read the second. Any other document is a [`Datum::Text`].
+    Json(String, Box<str>),
 }
 
 /// Floats of statements are finite, so equality is total.
@@ -97,9 +101,15 @@ impl Datum {
     pub fn into_bytes(self) -> Vec<u8> {
         match self {
             Datum::Binary(bytes) => bytes,
-            Datum::Text(text) => text.into_bytes(),
+            Datum::Text(text) | Datum::Json(text, _) => text.into_bytes(),
             other => other.text().into_bytes(),
         }
+    }
+
+    /// The value without the types that a JSON document has beyond its text.
+    #[must_use]
+    pub fn untyped(self) -> Datum {
+        if let Datum::Json(text, _) = self { Datum::Text(text) } else { self }
     }
 
     /// Whether it is NULL.
@@ -121,14 +131,14 @@ impl Datum {
     /// Whether it is characters or bytes.
     #[inline]
     pub fn is_string(&self) -> bool {
-        matches!(self, Datum::Text(_) | Datum::Binary(_))
+        matches!(self, Datum::Text(_) | Datum::Json(..) | Datum::Binary(_))
     }
 
     /// The bytes of a string.
     #[inline]
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
-            Datum::Text(text) => Some(text.as_bytes()),
+            Datum::Text(text) | Datum::Json(text, _) => Some(text.as_bytes()),
             Datum::Binary(bytes) => Some(bytes),
             _ => None,
         }
@@ -150,6 +160,7 @@ impl Datum {
             },
             ValueRef::UInt(value) => Datum::UInt(value),
             ValueRef::Float(value) => Datum::Double(value),
+            ValueRef::Text(text) if sql_type == SqlType::Json => json::column_value(text.into_owned()),
             ValueRef::Text(text) => Datum::Text(text.into_owned()),
             ValueRef::Binary(bytes) => match sql_type {
                 SqlType::Decimal { precision, scale } if precision > super::decimal::DIGITS_MAX => {
@@ -195,7 +206,7 @@ impl Datum {
             Datum::Time(span) => {
                 Datum::Time(temporal::round_span(*span, 0)).time_number().map(Decimal::rounded)
             }
-            Datum::Null | Datum::Text(_) | Datum::Binary(_) => None,
+            Datum::Null | Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => None,
         }
     }
 
@@ -208,7 +219,7 @@ impl Datum {
             Datum::Decimal(value) => value.to_f64(),
             Datum::Wide(value) => value.to_f64(),
             Datum::Double(value) => *value,
-            Datum::Text(_) | Datum::Binary(_) => {
+            Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
                 number_prefix(&String::from_utf8_lossy(self.as_bytes().unwrap_or_default())).0
             }
             Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_) => {
@@ -269,7 +280,7 @@ impl Datum {
             Datum::Wide(value) => value.to_string(),
             Datum::Double(value) if sql_type == SqlType::Float => float_text(*value as f32),
             Datum::Double(value) => double_text(*value),
-            Datum::Text(text) => text.clone(),
+            Datum::Text(text) | Datum::Json(text, _) => text.clone(),
             Datum::Binary(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             Datum::Date(days) => temporal::date_text(*days),
             Datum::DateTime(at) => temporal::date_time_text(*at, sql_type.decimals().min(6)),
@@ -315,7 +326,9 @@ impl Datum {
     #[doc(hidden)]
     pub fn folded_by(&self, collation: Collator) -> Datum {
         match self {
-            Datum::Text(text) if !collation.is_binary() => Datum::Binary(collation.sort_key(text)),
+            Datum::Text(text) | Datum::Json(text, _) if !collation.is_binary() => {
+                Datum::Binary(collation.sort_key(text))
+            }
             other => other.clone(),
         }
     }
@@ -323,8 +336,14 @@ impl Datum {
     /// How much memory it takes, about.
     #[inline]
     pub fn bytes(&self) -> usize {
-        let wide = if matches!(self, Datum::Wide(_)) { 2 * size_of::<Wide>() } else { 0 };
-        size_of::<Datum>() + wide + self.as_bytes().map_or(0, <[u8]>::len)
+        size_of::<Datum>()
+            + match self {
+                Datum::Text(text) => text.len(),
+                Datum::Binary(bytes) => bytes.len(),
+                Datum::Wide(_) => 2 * size_of::<Wide>(),
+                Datum::Json(text, marked) => text.len() + marked.len(),
+                _ => 0,
+            }
     }
 }
 

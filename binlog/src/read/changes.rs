@@ -295,7 +295,8 @@ impl Writer<'_> {
             let (name, value) = (quoted(&table.columns[at].name), row.literal(at));
             match table.columns[at].sql_type {
                 _ if value == NULL => format!("{name} IS NULL"),
-                SqlType::Json => format!("{name} = CAST({value} AS JSON)"),
+                // The value is text, so it has strings where the column can have dates.
+                SqlType::Json => format!("CAST(CAST({name} AS CHAR) AS JSON) = CAST({value} AS JSON)"),
                 SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_) if table.key.is_empty() => format!(
                     "{name} = {value} AND CAST(CONVERT({name} USING utf8mb4) AS BINARY) = CAST({value} AS BINARY)"
                 ),

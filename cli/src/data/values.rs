@@ -202,6 +202,7 @@ pub fn decoded(column: &ColumnDefinition, value: &Value, zone: &TimeZone) -> Val
             ValueRef::Int(zone.local(*instant))
         }
         Some(Kind::IntValue(number)) if is_encoded(sql_type) => ValueRef::Int(*number),
+        Some(Kind::TextValue(text)) if sql_type == SqlType::Json => ValueRef::from(&text[..]),
         Some(Kind::BytesValue(bytes)) if is_encoded(sql_type) => ValueRef::from(&bytes[..]),
         Some(Kind::BytesValue(bytes)) if !str::from_utf8(bytes).is_ok_and(is_plain) => {
             let text = bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02X}"));

@@ -27,6 +27,9 @@ pub fn compare(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ord
 fn compare_others(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ordering>, SqlError> {
     Ok(match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => None,
+        (Datum::Text(a) | Datum::Json(a, _), Datum::Text(b) | Datum::Json(b, _)) => {
+            Some(context.collator().compare(a, b))
+        }
         _ if a.is_string() == b.is_string() => Some(order(a, b)),
         // A string that is no date sorts before every date.
         (Datum::Date(_) | Datum::DateTime(_), _) | (_, Datum::Date(_) | Datum::DateTime(_)) => {

@@ -132,7 +132,7 @@ impl Conversion {
                 column_constant(&value, column, context)?.unwrap_or(value)
             }
             (Conversion::JsonScalar, value) => json_number(value, context)?,
-            (Conversion::JsonString, value) => match json::scalar(value) {
+            (Conversion::JsonString, value) => match json::string(value) {
                 text @ Datum::Text(_) => text,
                 other => warn_json("a date or time", &other, context).map(|()| Datum::Null)?,
             },
@@ -156,7 +156,7 @@ fn json_number(document: Datum, context: &Context<'_>) -> Result<Datum, SqlError
     Ok(if number.is_empty() { Datum::Int(0) } else { number.into() })
 }
 
-fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), SqlError> {
+pub(super) fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> Result<(), SqlError> {
     context
         .warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to {wanted}: '{:.128}'", value.text()))
 }
@@ -165,7 +165,8 @@ pub(super) static JSON_INTEGER: &NamedFunction =
     &NamedFunction::internal(&["json_integer"], &[Argument::Any], SqlType::Json, json_integer);
 
 impl super::tree::Expr {
-    /// Prepares a JSON document for an integer column. A string that is more than an integer warns, and keeps its leading digits.
+    /// Prepares a JSON document for an integer column. A DECIMAL is rounded away from zero at a half.
+    /// A string that is more than an integer warns, and keeps its leading digits.
     #[doc(hidden)]
     #[must_use]
     pub fn json_for_integer(self) -> Self {
@@ -175,6 +176,9 @@ impl super::tree::Expr {
 
 fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
     let document = &call.values[0];
+    if let Some(rounded) = json::decimal(document).and_then(|exact| exact.rescaled(0)) {
+        return Ok(Datum::Text(rounded.text()));
+    }
     let Datum::Text(text) = json::scalar(document.clone()) else { return Ok(document.clone()) };
     let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();
     if !digits.is_empty() && digits == text.trim_ascii_start() {
@@ -214,6 +218,7 @@ pub fn as_type(datum: Datum, wanted: SqlType) -> Result<Datum, SqlError> {
         }
         (SqlType::DateTime(_), Datum::Date(days)) => Datum::DateTime(temporal::date_time(days, 0)),
         (SqlType::Date, Datum::DateTime(at)) => Datum::Date(temporal::split(at).0),
+        (SqlType::Json, datum @ Datum::Json(..)) => datum,
         (_, datum @ Datum::Text(_)) if wanted.is_text() => datum,
         (_, datum) if wanted.is_text() => Datum::Text(datum.text()),
         (_, datum) if wanted.is_binary() => Datum::Binary(datum.into_bytes()),
@@ -253,7 +258,7 @@ pub fn exact_number(datum: &Datum) -> Option<Datum> {
 pub(super) fn to_exact(datum: &Datum, context: &Context<'_>) -> Result<Wide, SqlError> {
     let (exact, complete) = match datum {
         Datum::Double(value) => (Wide::from_f64(*value), true),
-        Datum::Text(_) | Datum::Binary(_) => match split_number(&datum.text()) {
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => match split_number(&datum.text()) {
             ("", _) => (Some(Decimal::integer(0).into()), false),
             (number, complete) => (Wide::parse(number), complete),
         },
@@ -272,7 +277,7 @@ pub(super) fn to_integer(datum: &Datum, context: &Context<'_>) -> Result<i128, S
         Datum::Int(value) => return Ok((*value).into()),
         Datum::UInt(value) => return Ok((*value).into()),
         Datum::Double(value) => (value.round_ties_even() as i128, i64::MAX.into(), true),
-        Datum::Text(_) | Datum::Binary(_) => {
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
             let text = datum.as_bytes().unwrap_or_default().trim_ascii();
             let (sign, rest) = match text {
                 [b'-', rest @ ..] => (-1, rest),
@@ -319,7 +324,9 @@ pub(super) fn read_date(datum: &Datum) -> Option<Read<Fields>> {
         Datum::Date(days) => Fields::of(temporal::date_time(*days, 0), false),
         Datum::DateTime(at) => Fields::of(*at, true),
         Datum::Time(_) => return None,
-        Datum::Text(_) | Datum::Binary(_) => return temporal_input::date_from_text(datum.as_bytes()?),
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
+            return temporal_input::date_from_text(datum.as_bytes()?);
+        }
         number => {
             let (whole, micros) = split_fraction(number)?;
             return temporal_input::date_from_number(whole, micros);
@@ -334,7 +341,9 @@ pub(super) fn read_span(datum: &Datum) -> Option<Read<i64>> {
         Datum::Date(_) => 0,
         Datum::DateTime(at) => temporal::split(*at).1,
         Datum::Time(span) => *span,
-        Datum::Text(_) | Datum::Binary(_) => return temporal_input::time_from_text(datum.as_bytes()?),
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
+            return temporal_input::time_from_text(datum.as_bytes()?);
+        }
         number => {
             let (whole, micros) = split_fraction(number)?;
             return temporal_input::time_from_number(whole, micros);

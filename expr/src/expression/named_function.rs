@@ -65,6 +65,8 @@ static INTERNAL: &[&NamedFunction] = &[
     cipher::ENCRYPT_IN_MODE,
     cipher::DECRYPT_IN_MODE,
     convert::JSON_INTEGER,
+    json::ELEMENT,
+    json::TEMPORAL,
 ];
 
 static FUNCTIONS: &[NamedFunction] = &[

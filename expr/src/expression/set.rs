@@ -29,7 +29,7 @@ impl Class {
     pub fn of(datum: &Datum) -> Option<Class> {
         match datum {
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Some(Class::Exact),
-            Datum::Text(_) | Datum::Binary(_) => Some(Class::String),
+            Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => Some(Class::String),
             Datum::Date(_) | Datum::DateTime(_) => Some(Class::Time),
             Datum::Null | Datum::Double(_) | Datum::Time(_) => None,
         }
@@ -81,8 +81,8 @@ impl Domain {
             Datum::Null => return None,
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Domain::Exact,
             Datum::Double(_) => Domain::Double,
-            Datum::Text(_) if !collation.is_binary() => Domain::Text,
-            Datum::Text(_) | Datum::Binary(_) => Domain::Bytes,
+            Datum::Text(_) | Datum::Json(..) if !collation.is_binary() => Domain::Text,
+            Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => Domain::Bytes,
             Datum::Date(_) | Datum::DateTime(_) => Domain::Date,
             Datum::Time(_) => Domain::Time,
         })

@@ -201,7 +201,7 @@ impl Target<'_> {
             Datum::Decimal(_) | Datum::Wide(_) if self.sql_type.is_unsigned() && datum.to_f64() < 0.0 => {
                 (-1, true)
             }
-            Datum::Text(_) | Datum::Binary(_) => match split_number(&datum.text()) {
+            Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => match split_number(&datum.text()) {
                 ("", _) => {
                     self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "integer", datum))?;
                     return self.integer(&Datum::Int(0));
@@ -261,7 +261,7 @@ impl Target<'_> {
     fn decimal(&self, datum: &Datum, precision: u8, scale: u8) -> Result<Value, SqlError> {
         let exact = match datum {
             Datum::Double(value) => Wide::from_f64(*value).map(Datum::from),
-            Datum::Text(_) | Datum::Binary(_) => {
+            Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
                 let text = datum.text();
                 let (number, complete) = split_number(&text);
                 let exact = if number.is_empty() { Some(Datum::Int(0)) } else { Datum::parse_exact(number) };
@@ -471,6 +471,9 @@ impl Target<'_> {
         let invalid = |cause: &dyn std::fmt::Display| {
             self.error(codes::INVALID_JSON, &format!("Invalid JSON text: {cause}"))
         };
+        if let Datum::Json(_, marked) = datum {
+            return self.fitted(String::from(&**marked).into());
+        }
         if !datum.is_string() {
             return Err(invalid(&"not a JSON text, may need CAST"));
         }

@@ -302,7 +302,11 @@ impl fmt::Display for Expr {
         };
         match self {
             Expr::Constant(
-                datum @ (Datum::Text(_) | Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_)),
+                datum @ (Datum::Text(_)
+                | Datum::Json(..)
+                | Datum::Date(_)
+                | Datum::DateTime(_)
+                | Datum::Time(_)),
                 _,
             ) => {
                 write!(f, "'{}'", datum.text())

@@ -142,7 +142,7 @@ pub fn datum_type(datum: &Datum) -> SqlType {
             scale: value.scale() as u8,
         },
         Datum::Double(_) => SqlType::Double,
-        Datum::Text(text) => SqlType::Varchar(text.chars().count() as u32),
+        Datum::Text(text) | Datum::Json(text, _) => SqlType::Varchar(text.chars().count() as u32),
         Datum::Binary(bytes) => SqlType::Varbinary(bytes.len() as u32),
         Datum::Date(_) => SqlType::Date,
         Datum::DateTime(at) => SqlType::DateTime(if at % 1_000_000 == 0 { 0 } else { 6 }),

@@ -293,7 +293,9 @@ fn order(aggregate: &Aggregate, a: &Datum, b: &Datum) -> Ordering {
         _ if let Some(Expr::Convert(_, Conversion::Declare(of @ SqlType::Json))) = aggregate.argument => {
             json::sort_key(a, of).cmp(&json::sort_key(b, of))
         }
-        (Datum::Text(a), Datum::Text(b)) => aggregate.collation.compare(a, b),
+        (Datum::Text(a) | Datum::Json(a, _), Datum::Text(b) | Datum::Json(b, _)) => {
+            aggregate.collation.compare(a, b)
+        }
         _ => a.sort_order(b),
     }
 }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Context, Function, Unary, function::Size, json::normal_column, tree::Expr},
+    expression::{Context, Function, Unary, function::Size, json::normalize_column, tree::Expr},
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
@@ -154,11 +154,8 @@ impl RowCheck {
                 }
                 false => SqlError::new(codes::INTERNAL, malformed.to_string()),
             })?;
-            if let (Datum::Text(text), SqlType::Json) = (value, source.sql_type)
-                && row.schema().has_normal_json()
-                && let Some(normal) = normal_column(text)
-            {
-                *text = normal;
+            if source.sql_type == SqlType::Json && row.schema().has_normal_json() {
+                normalize_column(value);
             }
         }
         for &column in &self.null_tested {

@@ -122,7 +122,7 @@ pub(super) fn stored_form(value: &Datum, column_type: ColumnType, sql_type: SqlT
         (Datum::UInt(value), _) => ValueRef::UInt(*value),
         (Datum::Date(days), _) => ValueRef::Int((*days).into()),
         (Datum::Double(value), _) => ValueRef::Float(*value),
-        (Datum::Text(text), _) => text.as_str().into(),
+        (Datum::Text(text) | Datum::Json(text, _), _) => text.as_str().into(),
         (Datum::Binary(bytes), _) => bytes.as_slice().into(),
         (Datum::Null | Datum::Decimal(_) | Datum::Wide(_), _) => return None,
     })

@@ -278,7 +278,7 @@ pub(crate) fn score(call: &Call<'_>) -> Result<Datum, SqlError> {
     }
     let query = call.values[0].as_bytes().and_then(|bytes| call.context.searches.decode(bytes));
     let texts = call.values[1..].iter().filter_map(|value| match value {
-        Datum::Text(text) => Some(text.as_str()),
+        Datum::Text(text) | Datum::Json(text, _) => Some(text.as_str()),
         _ => None,
     });
     call.context.charge(texts.clone().map(|text| text.len() as u64).sum());

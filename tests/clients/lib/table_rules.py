@@ -176,6 +176,9 @@ def test_commands_read_and_print_values_as_sql_does():
     raises(Refused, lambda: command("delete", "prices", "2024-02-29", "19.901"))
     command("delete", "prices", "2024-02-29", "19.9")
     assert not rows("prices")
+    create("notes", "id INT PRIMARY KEY, body JSON")
+    sql("INSERT INTO notes VALUES (1, JSON_ARRAY(DATE '2024-02-29', 1.5))")
+    assert '["2024-02-29", 1.5]' in command("get", "notes", "1")
 
 
 def test_constraints_hold():

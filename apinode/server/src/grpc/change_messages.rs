@@ -31,7 +31,7 @@ fn types(column: &ColumnDef) -> Types {
 fn value(stored: ValueRef<'_>, (column_type, sql_type): Types) -> pb::Value {
     match Datum::from_column(stored, column_type, sql_type) {
         // These are moved instead of copied.
-        Datum::Text(text) => pb::Value { kind: Some(Kind::TextValue(text)) },
+        Datum::Text(text) | Datum::Json(text, _) => pb::Value { kind: Some(Kind::TextValue(text)) },
         Datum::Binary(bytes) => pb::Value { kind: Some(Kind::BytesValue(bytes.into())) },
         datum => sql_value(sql_type, &datum),
     }

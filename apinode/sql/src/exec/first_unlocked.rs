@@ -201,7 +201,7 @@ pub(super) fn key_of<'r>(table: &BoundTable, value: impl Fn(&u16) -> &'r Datum) 
             (Datum::Date(days), ..) => ValueRef::Int((*days).into()),
             (Datum::UInt(number), ..) => ValueRef::UInt(*number),
             (Datum::Double(number), ..) => ValueRef::Float(*number),
-            (Datum::Text(text), ..) => text.clone().into(),
+            (Datum::Text(text) | Datum::Json(text, _), ..) => text.clone().into(),
             (Datum::Binary(bytes), ..) => bytes.clone().into(),
             (Datum::Null | Datum::Decimal(_) | Datum::Wide(_), ..) => ValueRef::Null,
         }

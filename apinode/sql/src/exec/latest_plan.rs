@@ -151,7 +151,7 @@ fn paged_scan(plan: &Plan, is_limited: bool) -> Option<&Scan> {
 /// A value's type without its length.
 fn type_of(value: &Datum) -> SqlType {
     match value {
-        Datum::Text(_) => SqlType::Varchar(0),
+        Datum::Text(_) | Datum::Json(..) => SqlType::Varchar(0),
         Datum::Binary(_) => SqlType::Varbinary(0),
         value => datum_type(value),
     }

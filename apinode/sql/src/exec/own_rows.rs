@@ -134,7 +134,9 @@ impl OwnRows {
 fn compare(order: &[OrderColumn], a: &[Datum], b: &[Datum]) -> Ordering {
     let by_column = order.iter().map(|column| {
         let ascending = match (&a[column.position], &b[column.position]) {
-            (Datum::Text(a), Datum::Text(b)) => column.collation.compare(a, b),
+            (Datum::Text(a) | Datum::Json(a, _), Datum::Text(b) | Datum::Json(b, _)) => {
+                column.collation.compare(a, b)
+            }
             (a, b) => a.sort_order(b),
         };
         if column.descending { ascending.reverse() } else { ascending }

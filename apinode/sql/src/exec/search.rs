@@ -347,7 +347,7 @@ fn stored_value(value: &Datum, stored: ColumnType) -> ValueRef<'_> {
         Datum::Date(days) => ValueRef::Int((*days).into()),
         Datum::UInt(number) => ValueRef::UInt(*number),
         Datum::Double(number) => ValueRef::Float(*number),
-        Datum::Text(text) => text.as_str().into(),
+        Datum::Text(text) | Datum::Json(text, _) => text.as_str().into(),
         Datum::Binary(bytes) => bytes.as_slice().into(),
         _ => ValueRef::Null,
     }

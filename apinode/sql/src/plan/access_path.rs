@@ -336,7 +336,9 @@ pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
     let at = || match datum {
         Datum::Date(days) => Some(temporal::date_time(*days, 0)),
         Datum::DateTime(at) => Some(*at),
-        Datum::Text(text) => temporal::parse(text).filter(|(_, all)| *all).map(|(at, _)| at),
+        Datum::Text(text) | Datum::Json(text, _) => {
+            temporal::parse(text).filter(|(_, all)| *all).map(|(at, _)| at)
+        }
         _ => None,
     };
     if datum.is_null() {
@@ -347,22 +349,26 @@ pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
         _ if kept_as_bool => Held::Several,
         (sql_type, Datum::Int(_) | Datum::UInt(_)) if sql_type.is_integer() => number(datum.to_i128()),
         (SqlType::Time(_), Datum::Time(span)) => Held::Value(ValueRef::Int(*span)),
-        (SqlType::Time(_), Datum::Text(text)) => {
+        (SqlType::Time(_), Datum::Text(text) | Datum::Json(text, _)) => {
             temporal::parse_span(text).map_or(Held::Several, |span| Held::Value(ValueRef::Int(span)))
         }
         (SqlType::Bool | SqlType::Integer { .. }, Datum::Decimal(value)) => exact(*value),
         (SqlType::Bool | SqlType::Integer { .. }, Datum::Double(value)) => float(*value),
-        (SqlType::Bool | SqlType::Integer { .. }, Datum::Text(text)) => float(number_prefix(text).0),
+        (SqlType::Bool | SqlType::Integer { .. }, Datum::Text(text) | Datum::Json(text, _)) => {
+            float(number_prefix(text).0)
+        }
         (
             SqlType::Decimal { scale, .. },
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_),
         ) => datum.to_stored_decimal(column_type, scale).map_or(Held::Nothing, Held::Value),
-        (sql_type, Datum::Text(text)) if sql_type.is_text() => Held::Value(text.clone().into()),
+        (sql_type, Datum::Text(text) | Datum::Json(text, _)) if sql_type.is_text() => {
+            Held::Value(text.clone().into())
+        }
         (sql_type, Datum::Binary(bytes)) if sql_type.is_text() => match String::from_utf8(bytes.clone()) {
             Ok(text) => Held::Value(text.into()),
             Err(_) => Held::Nothing,
         },
-        (sql_type, Datum::Text(text)) if sql_type.is_binary() => {
+        (sql_type, Datum::Text(text) | Datum::Json(text, _)) if sql_type.is_binary() => {
             Held::Value(text.clone().into_bytes().into())
         }
         (sql_type, Datum::Binary(bytes)) if sql_type.is_binary() => Held::Value(bytes.clone().into()),

@@ -240,7 +240,7 @@ pub(super) fn compared(table: &BoundTable, column: usize, datum: &Datum) -> Held
     let sql_type = table.sql_type(column);
     match (sql_type, datum) {
         // Strings warn when they are compared with numbers, so that is done here.
-        (_, Datum::Text(_) | Datum::Binary(_))
+        (_, Datum::Text(_) | Datum::Json(..) | Datum::Binary(_))
             if !sql_type.is_text() && !sql_type.is_binary() && !sql_type.is_temporal() =>
         {
             Held::Several

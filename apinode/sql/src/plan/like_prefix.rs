@@ -14,10 +14,12 @@ const CHARS_MAX: usize = 128;
 pub(super) fn of(table: &BoundTable, column: usize, pattern: &Datum, escape: Option<char>) -> Option<Value> {
     let (definition, sql_type) = (table.schema.column(column), table.sql_type(column));
     match (definition.column_type, pattern) {
-        (ColumnType::Text { .. }, Datum::Text(pattern)) => {
+        (ColumnType::Text { .. }, Datum::Text(pattern) | Datum::Json(pattern, _)) => {
             of_text(table, column, literal(pattern.chars(), escape))
         }
-        (ColumnType::Binary { max_bytes }, Datum::Text(_) | Datum::Binary(_)) if sql_type.is_binary() => {
+        (ColumnType::Binary { max_bytes }, Datum::Text(_) | Datum::Json(..) | Datum::Binary(_))
+            if sql_type.is_binary() =>
+        {
             let bytes = pattern.as_bytes()?.iter().copied().map(char::from);
             let prefix: Vec<u8> =
                 literal(bytes, escape).take(room(max_bytes)).map(|byte| byte as u8).collect();

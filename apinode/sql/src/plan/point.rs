@@ -33,7 +33,9 @@ impl Point {
             match datum {
                 Datum::Int(_) | Datum::UInt(_) if sql_type.is_integer() => {}
                 // Encoding the key can trim a string, which the comparison would not.
-                Datum::Text(_) | Datum::Binary(_) if sql_type.is_text() || sql_type.is_binary() => {
+                Datum::Text(_) | Datum::Json(..) | Datum::Binary(_)
+                    if sql_type.is_text() || sql_type.is_binary() =>
+                {
                     is_exact = false
                 }
                 _ => return None,

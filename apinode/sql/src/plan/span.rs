@@ -163,7 +163,10 @@ impl Restrictor<'_> {
                 };
                 let mut spans = Vec::with_capacity(values.len());
                 for value in values {
-                    let Datum::Text(text) = value.evaluate(&[], self.context)? else { return Ok(()) };
+                    let (Datum::Text(text) | Datum::Json(text, _)) = value.evaluate(&[], self.context)?
+                    else {
+                        return Ok(());
+                    };
                     let start =
                         like_prefix::of_text(self.table, self.column, text.trim_end_matches(' ').chars());
                     let Some(start) = start else { return Ok(()) };

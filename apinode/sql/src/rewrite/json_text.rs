@@ -53,7 +53,7 @@ pub fn input(expr: Expr) -> Expr {
 /// Like [`input`], for a value.
 pub fn input_value(value: Datum) -> Datum {
     match &value {
-        Datum::Text(text) => normal_input(text).map_or(value, Datum::Text),
+        Datum::Text(text) | Datum::Json(text, _) => normal_input(text).map_or(value, Datum::Text),
         _ => value,
     }
 }

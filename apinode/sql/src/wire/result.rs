@@ -339,10 +339,12 @@ pub(crate) fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, 
     let is_literal = charset == Charset::Utf8mb3 && column.details.collation.is_none();
     match datum {
         Datum::Null => out.push(0xfb),
-        Datum::Text(text) if charset == Charset::Utf8mb4 || is_literal || sql_type.is_binary() => {
+        Datum::Text(text) | Datum::Json(text, _)
+            if charset == Charset::Utf8mb4 || is_literal || sql_type.is_binary() =>
+        {
             out.put_string(text.as_bytes())
         }
-        Datum::Text(text) => out.put_string(&charset.encode(text)),
+        Datum::Text(text) | Datum::Json(text, _) => out.put_string(&charset.encode(text)),
         Datum::Binary(bytes) => out.put_string(bytes),
         other if let SqlType::Bit(bits) = sql_type => out.put_string(&other.bit_bytes(bits)),
         Datum::Int(value) if is_plain => out.put_string(itoa::Buffer::new().format(*value).as_bytes()),

@@ -34,7 +34,7 @@ impl<'c> Call<'c> {
 
     pub fn text(&self, index: usize) -> Cow<'c, str> {
         match &self.values[index] {
-            Datum::Text(text) => text.into(),
+            Datum::Text(text) | Datum::Json(text, _) => text.into(),
             other => other.text().into(),
         }
     }

@@ -64,7 +64,7 @@ pub(super) fn elt(call: &Call<'_>) -> Result<Datum, SqlError> {
     let index = usize::try_from(call.count(0)?).ok().filter(|index| *index > 0);
     let binary = (1..call.values.len()).any(|index| call.is_binary(index));
     Ok(match index.and_then(|index| call.values.get(index)) {
-        Some(Datum::Text(text)) if binary => Datum::Binary(text.clone().into_bytes()),
+        Some(Datum::Text(text) | Datum::Json(text, _)) if binary => Datum::Binary(text.clone().into_bytes()),
         chosen => chosen.cloned().unwrap_or_default(),
     })
 }

@@ -29,7 +29,9 @@ fn has_date(value: &Datum) -> bool {
     match value {
         Datum::Date(_) | Datum::DateTime(_) => true,
         Datum::Time(_) => false,
-        Datum::Text(_) | Datum::Binary(_) => value.as_bytes().is_some_and(has_date_and_time),
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
+            value.as_bytes().is_some_and(has_date_and_time)
+        }
         number => number.to_f64() >= 1e10 && read_date(number).is_some(),
     }
 }

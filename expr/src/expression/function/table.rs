@@ -495,7 +495,7 @@ functions! {
     /// Parses a string as JSON.
     JsonOfText = "+ json of text" => define(json::create::from_text, &[Any, Any, Any], JSON).least(2).pushed(V7, Times(0, 6));
     /// Converts a value to a JSON scalar.
-    JsonOfValue = "+ json of value" => define(json::create::from_value, &[Any, Any], JSON).pushed(V7, Times(0, 6));
+    JsonOfValue = "+ json of value" => define(json::create::from_value, &[Any, Any, Any], JSON).least(2).pushed(V7, Times(0, 6));
     /// One member for JSON_OBJECTAGG.
     JsonMember = "+ json member" => define(json::create::member, &[Text, JsonValue], LONGTEXT).nulls(Nulls::Handled);
     /// The result of JSON_ARRAYAGG.

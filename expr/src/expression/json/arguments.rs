@@ -20,7 +20,7 @@ pub(super) struct Arguments<'c> {
 /// The text of a value that must be a character string, as argument number `number` of `function`.
 pub(super) fn text_of<'v>(value: &'v Datum, number: i64, function: &str) -> Result<&'v str, SqlError> {
     match value {
-        Datum::Text(text) => Ok(text),
+        Datum::Text(text) | Datum::Json(text, _) => Ok(text),
         Datum::Binary(_) => Err(binary_string()),
         _ => Err(SqlError::new(
             codes::JSON_ARGUMENT_TYPE,
@@ -64,8 +64,11 @@ impl<'c> Arguments<'c> {
         if value.is_null() {
             return Ok(Json::Null);
         }
-        parse(text_of(value, number, function)?, Numbers::AsWritten, &self.meter)
-            .map_err(|invalid| invalid.in_argument(number, function))
+        match value {
+            Datum::Json(_, marked) => parse(marked, Numbers::Marked, &self.meter),
+            _ => parse(text_of(value, number, function)?, Numbers::AsWritten, &self.meter),
+        }
+        .map_err(|invalid| invalid.in_argument(number, function))
     }
 
     pub fn path(&self, index: usize) -> Result<Path<'c>, SqlError> {

@@ -2,24 +2,30 @@
 
 use std::borrow::Cow;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-
 use super::{
     arguments::{Arguments, binary_string, text_of},
-    document::{Json, Meter, double_digits, write_string},
-    normal::{normal_column, normal_input},
+    document::{Json, Layout, Meter, double_digits, is_spelled_as_decimal, write_string},
+    normal::{normal_input, normal_value},
     parse::{Invalid, Numbers, parse},
+    typed::{ScalarType, binary_text},
 };
 use crate::{
     error::{SqlError, codes},
-    expression::{Function, function::Call, string::check_length},
+    expression::{
+        Function,
+        function::{Argument, Call},
+        named_function::NamedFunction,
+        string::check_length,
+    },
     kind::Kind,
     types::SqlType,
     value::Datum,
 };
 
-/// The bytes that make a line of 76 characters.
-const BASE64_LINE_BYTES: usize = 57;
+/// The text of one element, which JSON_ARRAYAGG joins with others.
+pub static ELEMENT: &NamedFunction =
+    &NamedFunction::internal(&["json element"], &[Argument::Any], SqlType::Text(u32::MAX), element)
+        .handles_nulls();
 
 /// Parses a string. The other arguments are the number of the argument and the function that it is meant for.
 ///
@@ -28,11 +34,13 @@ const BASE64_LINE_BYTES: usize = 57;
 pub(in crate::expression) fn from_text(call: &Call<'_>) -> Result<Datum, SqlError> {
     if let [value, is_column] = call.values {
         let normal = match value {
-            Datum::Text(text) if is_column.truth() == Some(true) => normal_column(text),
-            Datum::Text(text) => normal_input(text),
+            Datum::Text(text) if is_column.truth() == Some(true) => normal_value(text),
+            Datum::Text(text) | Datum::Json(text, _) if is_column.truth() != Some(true) => {
+                normal_input(text).map(Datum::Text)
+            }
             _ => None,
         };
-        return Ok(normal.map_or_else(|| value.clone(), Datum::Text));
+        return Ok(normal.unwrap_or_else(|| value.clone()));
     }
     let (number, function) = (call.count(1)?, call.text(2));
     let text = text_of(&call.values[0], number, &function)?;
@@ -43,21 +51,29 @@ pub(in crate::expression) fn from_text(call: &Call<'_>) -> Result<Datum, SqlErro
 }
 
 /// Converts a value to a JSON scalar. The second argument is the protocol's code of its type; [`Kind::Tiny`] is a truth value.
+///
+/// With a third argument, which needs cluster version 25, dates, times and binary strings keep their types. A DECIMAL is then passed
+/// as its text.
 pub(in crate::expression) fn from_value(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (value, kind) = (&call.values[0], call.count(1)?);
+    let typed = |text: String, of| match call.values.len() {
+        2 => Json::String(text.into()),
+        _ => Json::Typed(text.into(), of),
+    };
+    let temporal = |of| typed(value.render(SqlType::Time(6)), of);
     let scalar = match value {
-        Datum::Text(text) => Json::String(text.into()),
-        Datum::Binary(bytes) => {
-            let lines: Vec<String> =
-                bytes.chunks(BASE64_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
-            Json::String(format!("base64:type{kind}:{}", lines.join("\n")).into())
+        Datum::Text(digits) if kind == Kind::NewDecimal as i64 => {
+            Json::Number(digits.into(), !is_spelled_as_decimal(digits))
         }
-        Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_) => {
-            Json::String(value.render(SqlType::Time(6)).into())
-        }
+        Datum::Text(text) | Datum::Json(text, _) => Json::String(text.into()),
+        Datum::Binary(bytes) => typed(binary_text(bytes, kind as u8), ScalarType::Binary(kind as u8)),
+        Datum::Date(_) => temporal(ScalarType::Date),
+        Datum::DateTime(_) if kind == Kind::Timestamp as i64 => temporal(ScalarType::Timestamp),
+        Datum::DateTime(_) => temporal(ScalarType::DateTime),
+        Datum::Time(_) => temporal(ScalarType::Time),
         _ if kind == Kind::Tiny as i64 => Json::Bool(value.truth() == Some(true)),
-        Datum::Double(value) => Json::Number(double_digits(*value).into()),
-        _ => Json::Number(value.text().into()),
+        Datum::Double(value) => Json::Number(double_digits(*value).into(), false),
+        _ => Json::Number(value.text().into(), false),
     };
     scalar.to_datum()
 }
@@ -89,8 +105,20 @@ pub(in crate::expression) fn member(call: &Call<'_>) -> Result<Datum, SqlError> 
     let mut text = String::new();
     write_string(&member_name(call, 0)?, &mut text)?;
     text.push(':');
-    text += &if call.values[1].is_null() { "null".into() } else { call.text(1) };
+    text += &marked_text(call, 1);
     check_length(text.len()).map(|()| Datum::Text(text))
+}
+
+fn element(call: &Call<'_>) -> Result<Datum, SqlError> {
+    Ok(Datum::Text(marked_text(call, 0).into_owned()))
+}
+
+fn marked_text<'c>(call: &Call<'c>, index: usize) -> Cow<'c, str> {
+    match &call.values[index] {
+        Datum::Null => "null".into(),
+        Datum::Json(_, marked) => (&**marked).into(),
+        _ => call.text(index),
+    }
 }
 
 /// The result of JSON_ARRAYAGG or JSON_OBJECTAGG, from its elements or members with commas between them.
@@ -101,14 +129,12 @@ pub(in crate::expression) fn enclose(call: &Call<'_>) -> Result<Datum, SqlError>
         if call.function == Function::JsonOfElements { format!("[{list}]") } else { format!("{{{list}}}") };
     let meter = Meter::new(call.context);
     meter.hold(text.len())?;
-    parse(&text, Numbers::AsWritten, &meter)
-        .map_err(|invalid| invalid.in_argument(1, call.name()))?
-        .to_datum()
+    parse(&text, Numbers::Marked, &meter).map_err(|invalid| invalid.in_argument(1, call.name()))?.to_datum()
 }
 
 fn string_argument<'c>(call: &Call<'c>) -> Result<&'c str, SqlError> {
     match &call.values[0] {
-        Datum::Text(text) => Ok(text),
+        Datum::Text(text) | Datum::Json(text, _) => Ok(text),
         Datum::Binary(_) => Err(binary_string()),
         _ => {
             let text = format!("Incorrect type for argument 1 in function {}.", call.name());
@@ -125,24 +151,24 @@ pub(in crate::expression) fn quote(call: &Call<'_>) -> Result<Datum, SqlError> {
 pub(in crate::expression) fn unquote(call: &Call<'_>) -> Result<Datum, SqlError> {
     match string_argument(call)?.as_bytes() {
         [b'"', .., b'"'] => unquote_document(call),
-        _ => Ok(call.values[0].clone()),
+        _ => Ok(call.values[0].clone().untyped()),
     }
 }
 
 pub(in crate::expression) fn unquote_document(call: &Call<'_>) -> Result<Datum, SqlError> {
     match Arguments::of(call).document(0)? {
-        Json::String(text) => Ok(Datum::Text(text.into_owned())),
-        other => other.to_datum(),
+        Json::String(text) | Json::Typed(text, _) => Ok(Datum::Text(text.into_owned())),
+        other => other.to_datum().map(Datum::untyped),
     }
 }
 
 pub(in crate::expression) fn pretty(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (arguments, mut text) = (Arguments::of(call), String::new());
-    arguments.document(0)?.write(&mut text, 0, true).map(|()| Datum::Text(text))
+    arguments.document(0)?.write(&mut text, 0, Layout::Pretty).map(|()| Datum::Text(text))
 }
 
 pub(in crate::expression) fn is_valid(call: &Call<'_>) -> Result<Datum, SqlError> {
-    let Datum::Text(text) = &call.values[0] else { return Ok(false.into()) };
+    let (Datum::Text(text) | Datum::Json(text, _)) = &call.values[0] else { return Ok(false.into()) };
     match parse(text, Numbers::Normalized, &Meter::new(call.context)) {
         Err(Invalid::Limit(error)) => Err(error),
         result => Ok(result.is_ok().into()),

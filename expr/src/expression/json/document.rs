@@ -7,6 +7,7 @@ use std::{
     fmt::Write,
 };
 
+use super::typed::{self, DECIMAL_MARK, ScalarType};
 use crate::{
     budget::Kept,
     error::{SqlError, codes},
@@ -25,12 +26,23 @@ pub(super) enum Json<'t> {
     #[default]
     Null,
     Bool(bool),
-    /// The digits as they were written, so that a DECIMAL loses none.
-    Number(Cow<'t, str>),
+    /// The digits as they were written, so that a DECIMAL loses none, and whether the number is marked as a DECIMAL.
+    Number(Cow<'t, str>, bool),
     String(Cow<'t, str>),
+    /// A date, time or binary string, by its spelling.
+    Typed(Cow<'t, str>, ScalarType),
     Array(Vec<Json<'t>>),
     /// Members with distinct names, in the order of [`name_order`].
     Object(Vec<Member<'t>>),
+}
+
+/// How a document is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// The normal form, with the marks of [`typed`].
+    Marked,
+    /// Each element on its own line.
+    Pretty,
 }
 
 pub(super) type Member<'t> = (Cow<'t, str>, Json<'t>);
@@ -127,10 +139,16 @@ impl<'t> Json<'t> {
         match self {
             Json::Null => Some(Datum::Null),
             Json::Bool(value) => Some((*value).into()),
-            Json::Number(digits) => Some(number(digits)),
-            Json::String(text) => Some(Datum::Text(text.to_string())),
+            Json::Number(digits, _) => Some(number(digits)),
+            Json::String(text) | Json::Typed(text, _) => Some(Datum::Text(text.to_string())),
             Json::Array(_) | Json::Object(_) => None,
         }
+    }
+
+    /// The exact value of a DECIMAL.
+    pub fn decimal(&self) -> Option<Datum> {
+        let Json::Number(digits, is_marked) = self else { return None };
+        Datum::parse_exact(digits).filter(|_| *is_marked || is_spelled_as_decimal(digits))
     }
 
     pub fn equals(&self, other: &Json<'_>, meter: &Meter) -> Result<bool, SqlError> {
@@ -139,7 +157,7 @@ impl<'t> Json<'t> {
         match (self, other) {
             (Json::Null, Json::Null) => return Ok(true),
             (Json::Bool(a), Json::Bool(b)) => return Ok(a == b),
-            (Json::Number(a), Json::Number(b)) => {
+            (Json::Number(a, _), Json::Number(b, _)) => {
                 meter.step((a.len() + b.len()) / 8)?;
                 if is_long_decimal(a) || is_long_decimal(b) {
                     let [mut own, mut others] = [Vec::new(), Vec::new()];
@@ -150,6 +168,8 @@ impl<'t> Json<'t> {
                 return Ok(number(a).sort_order(&number(b)).is_eq());
             }
             (Json::String(a), Json::String(b)) => return is_same(a, b),
+            // Only a TIMESTAMP and a DATETIME share a spelling, and they are equal.
+            (Json::Typed(a, _), Json::Typed(b, _)) => return is_same(a, b),
             (Json::Array(a), Json::Array(b)) if a.len() == b.len() => {}
             (Json::Object(a), Json::Object(b)) if a.len() == b.len() => {
                 for (a, b) in a.iter().zip(b) {
@@ -172,11 +192,12 @@ impl<'t> Json<'t> {
     /// The document as a function's result.
     pub fn to_datum(&self) -> Result<Datum, SqlError> {
         let mut text = String::new();
-        self.write(&mut text, 0, false).map(|()| Datum::Text(text))
+        self.write(&mut text, 0, Layout::Marked).map(|()| typed::datum(text))
     }
 
-    /// Appends the text of a value that is inside `level` containers. With `pretty`, each element has its own line.
-    pub fn write(&self, out: &mut String, level: usize, pretty: bool) -> Result<(), SqlError> {
+    /// Appends the text of a value that is inside `level` containers.
+    pub fn write(&self, out: &mut String, level: usize, layout: Layout) -> Result<(), SqlError> {
+        let pretty = layout == Layout::Pretty;
         let new_line = |out: &mut String, level: usize| {
             if pretty {
                 out.push('\n');
@@ -186,8 +207,13 @@ impl<'t> Json<'t> {
         match self {
             Json::Null => *out += "null",
             Json::Bool(value) => *out += if *value { "true" } else { "false" },
-            Json::Number(digits) => *out += digits,
-            Json::String(text) => write_string(text, out)?,
+            Json::Number(digits, true) if !pretty => out.extend([DECIMAL_MARK, digits]),
+            Json::Number(digits, _) => *out += digits,
+            Json::Typed(text, of) if !pretty => {
+                *out += of.mark();
+                write_string(text, out)?;
+            }
+            Json::String(text) | Json::Typed(text, _) => write_string(text, out)?,
             Json::Array(_) | Json::Object(_) if level >= DEPTH_MAX => return Err(too_deep()),
             Json::Array(_) | Json::Object(_) => {
                 let members = if let Json::Object(members) = self { Some(members) } else { None };
@@ -201,7 +227,7 @@ impl<'t> Json<'t> {
                         write_string(&members[index].0, out)?;
                         *out += ": ";
                     }
-                    child.write(out, level + 1, pretty)?;
+                    child.write(out, level + 1, layout)?;
                 }
                 if self.children().next().is_some() {
                     new_line(out, level);
@@ -213,13 +239,17 @@ impl<'t> Json<'t> {
     }
 }
 
+/// Whether a number is a DECIMAL even without a mark, because no integer or DOUBLE is printed like it.
+pub(super) fn is_spelled_as_decimal(digits: &str) -> bool {
+    !digits.contains(['e', 'E'])
+        && matches!(number(digits), Datum::Double(value) if double_digits(value) != digits)
+}
+
 /// Whether a number is a DECIMAL that neither an integer nor a DOUBLE would keep.
 pub(super) fn is_long_decimal(digits: &str) -> bool {
     const EXACT_DIGITS: usize = f64::DIGITS as usize;
     const DECIMAL_BYTES_MAX: usize = 67;
-    (EXACT_DIGITS + 1..=DECIMAL_BYTES_MAX).contains(&digits.len())
-        && !digits.contains(['e', 'E'])
-        && matches!(number(digits), Datum::Double(value) if double_digits(value) != digits)
+    (EXACT_DIGITS + 1..=DECIMAL_BYTES_MAX).contains(&digits.len()) && is_spelled_as_decimal(digits)
 }
 
 pub(super) fn number(digits: &str) -> Datum {

@@ -63,9 +63,9 @@ fn element(value: &Json<'_>, sql_type: SqlType) -> Result<Vec<u8>, SqlError> {
         Json::Null => return Err(invalid()),
         Json::Bool(value) if sql_type.is_string() => value.to_string().as_str().into(),
         Json::Bool(value) => Datum::Int((*value).into()),
-        Json::String(text) => Datum::Text(text.to_string()),
+        Json::String(text) | Json::Typed(text, _) => Datum::Text(text.to_string()),
         // 1e3 and 1000 are equal, and must round alike.
-        Json::Number(digits) => Datum::parse_exact(digits)
+        Json::Number(digits, _) => Datum::parse_exact(digits)
             .or_else(|| Datum::parse_exact(&digits.parse::<f64>().ok()?.to_string()))
             .ok_or_else(out_of_range)?,
     };
@@ -88,7 +88,7 @@ fn element(value: &Json<'_>, sql_type: SqlType) -> Result<Vec<u8>, SqlError> {
         Ok(value) if !value.is_null() && context.warnings.borrow().count == 0 => {
             Ok(value.render(sql_type).into_bytes())
         }
-        _ if sql_type.is_number() && matches!(value, Json::Number(_)) => Err(out_of_range()),
+        _ if sql_type.is_number() && matches!(value, Json::Number(..)) => Err(out_of_range()),
         _ => Err(invalid()),
     }
 }
@@ -119,7 +119,8 @@ fn wanted(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (arguments, sql_type) = (Arguments::of(call), element_type(call)?);
     let Ok(document) = arguments.document(0) else { return Ok(Datum::Null) };
     // As text, the equal numbers 1 and 1.0 differ.
-    let is_suitable = |value: &Json<'_>| sql_type.is_number() || matches!(value, Json::String(_));
+    let is_suitable =
+        |value: &Json<'_>| sql_type.is_number() || matches!(value, Json::String(_) | Json::Typed(..));
     let values =
         Some(document.elements()).filter(|values| !values.is_empty() && values.iter().all(is_suitable));
     Ok(values.and_then(|values| encoded(values, sql_type).ok()).unwrap_or(Datum::Null))

@@ -4,19 +4,41 @@ use twofold_proto::catalog::DeclaredType;
 
 use super::{
     arguments::Arguments,
-    document::{Json, double_digits},
+    document::{Json, Layout, is_spelled_as_decimal},
+    typed::{self, ScalarType},
 };
 use crate::{
     error::{SqlError, codes},
     expression::{
         Context,
         cast::cast,
-        function::{Call, Typed},
+        convert::warn_json,
+        function::{Argument, Call, Typed},
+        named_function::NamedFunction,
         string::check_length,
     },
     types::SqlType,
     value::Datum,
 };
+
+/// The function of a document and whether a TIME is wanted instead of a date. It passes the document on, unless that holds the
+/// other of the two or a binary string.
+pub static TEMPORAL: &NamedFunction =
+    &NamedFunction::internal(&["json temporal"], &[Argument::Any; 2], SqlType::Json, temporal);
+
+fn temporal(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let (document, wants_time) = (&call.values[0], call.values[1].truth() == Some(true));
+    let fits = match super::parsed(document) {
+        Some(Json::Typed(_, ScalarType::Binary(_))) => false,
+        Some(Json::Typed(_, of)) => (of == ScalarType::Time) == wants_time,
+        _ => true,
+    };
+    if fits {
+        Ok(document.clone())
+    } else {
+        warn_json("a date or time", document, call.context).map(|()| Datum::Null)
+    }
+}
 
 /// The values at the paths from the second argument on, and whether there could have been several.
 fn select<'d, 'c>(
@@ -50,9 +72,9 @@ pub(super) fn array_text(values: &[&Json<'_>]) -> Result<Datum, SqlError> {
     let mut text = String::new();
     for value in values {
         text += if text.is_empty() { "[" } else { ", " };
-        value.write(&mut text, 1, false)?;
+        value.write(&mut text, 1, Layout::Marked)?;
     }
-    check_length(text.len() + 1).map(|()| Datum::Text(text + "]"))
+    check_length(text.len() + 1).map(|()| typed::datum(text + "]"))
 }
 
 pub(in crate::expression) fn length(call: &Call<'_>) -> Result<Datum, SqlError> {
@@ -90,18 +112,16 @@ pub(in crate::expression) fn type_name(call: &Call<'_>) -> Result<Datum, SqlErro
         Json::Null => "NULL",
         Json::Bool(_) => "BOOLEAN",
         Json::String(_) => "STRING",
+        Json::Typed(_, of) => of.name(),
         Json::Array(_) => "ARRAY",
         Json::Object(_) => "OBJECT",
+        Json::Number(digits, is_marked) if is_marked || is_spelled_as_decimal(&digits) => "DECIMAL",
         // MySQL's parser reads only numbers of 32 bits and negative ones as signed.
-        Json::Number(digits) if digits.parse::<u64>().is_ok_and(|number| number > u32::MAX.into()) => {
+        Json::Number(digits, _) if digits.parse::<u64>().is_ok_and(|number| number > u32::MAX.into()) => {
             "UNSIGNED INTEGER"
         }
-        Json::Number(digits) if digits.parse::<i64>().is_ok() => "INTEGER",
-        Json::Number(digits) => {
-            let is_double = digits.contains(['e', 'E'])
-                || digits.parse().is_ok_and(|value| double_digits(value) == digits);
-            if is_double { "DOUBLE" } else { "DECIMAL" }
-        }
+        Json::Number(digits, _) if digits.parse::<i64>().is_ok() => "INTEGER",
+        Json::Number(..) => "DOUBLE",
     }))
 }
 
@@ -146,8 +166,9 @@ pub(in crate::expression) fn value(call: &Call<'_>) -> Result<Datum, SqlError> {
         [] => return fallback(3, error(codes::JSON_VALUE_MISSING, "No value")),
         [Json::Null] => return Ok(Datum::Null),
         [value] if to == SqlType::Json => return value.to_datum(),
-        [value @ (Json::Bool(_) | Json::Number(_))] if to.is_string() => value.to_datum()?,
-        [value] => value.scalar().map_or_else(|| value.to_datum(), Ok)?,
+        [value @ (Json::Bool(_) | Json::Number(..))] if to.is_string() => value.to_datum()?.untyped(),
+        [value] if let Some(exact) = value.decimal().filter(|_| to.is_number()) => exact,
+        [value] => value.scalar().map_or_else(|| value.to_datum().map(Datum::untyped), Ok)?,
         _ => return fallback(5, error(codes::JSON_VALUES_SEVERAL, "More than one value")),
     };
     match to.is_unsigned() && value.to_f64() < 0.0 {

@@ -14,11 +14,13 @@ mod path;
 pub(super) mod schema;
 pub(super) mod search;
 mod table;
+pub(crate) mod typed;
 
-#[doc(hidden)]
-pub use self::normal::{normal_column, normal_input};
+pub(crate) use self::normal::column_value;
+pub use self::normal::{normal_column, normal_input, normalize_column};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
+pub use self::{create::ELEMENT, inspect::TEMPORAL};
 use self::{
     document::{Json, Meter},
     parse::Numbers,
@@ -63,21 +65,43 @@ enum Rank {
     Object,
     Array,
     Boolean,
-    /// Dates, times and binary strings, which no stored document contains.
-    Opaque,
+    Date,
+    Time,
+    DateTime,
+    Binary,
 }
 
 fn parsed(document: &Datum) -> Option<Json<'_>> {
-    parse::parse(str::from_utf8(document.as_bytes()?).ok()?, Numbers::AsWritten, &Meter::unlimited()).ok()
+    let (text, numbers) = match document {
+        Datum::Json(_, marked) => (&**marked, Numbers::Marked),
+        other => (str::from_utf8(other.as_bytes()?).ok()?, Numbers::AsWritten),
+    };
+    parse::parse(text, numbers, &Meter::unlimited()).ok()
 }
 
-/// The number, string or boolean in a document. Any other document stays text.
+/// The number, string or boolean in a document. Any other document becomes its text.
 pub(super) fn scalar(document: Datum) -> Datum {
     let scalar = parsed(&document).and_then(|value| match value {
-        Json::Number(digits) if document::is_long_decimal(&digits) => Some(Datum::Text(digits.into_owned())),
+        Json::Number(digits, _) if document::is_long_decimal(&digits) => {
+            Some(Datum::Text(digits.into_owned()))
+        }
+        Json::Typed(..) => None,
         other => other.scalar().filter(|scalar| !scalar.is_null()),
     });
-    scalar.unwrap_or(document)
+    scalar.unwrap_or_else(|| document.untyped())
+}
+
+/// The value of a document that is a DECIMAL.
+pub(super) fn decimal(document: &Datum) -> Option<Datum> {
+    parsed(document)?.decimal()
+}
+
+/// Like [`scalar`], but a date or time also becomes its spelling.
+pub(super) fn string(document: Datum) -> Datum {
+    match parsed(&document) {
+        Some(Json::String(text) | Json::Typed(text, _)) => Datum::Text(text.into_owned()),
+        _ => scalar(document),
+    }
 }
 
 /// Bytes that compare as the value does in a comparison with JSON. [`SqlType::Bool`] stands for a condition.
@@ -85,9 +109,10 @@ pub fn sort_key(value: &Datum, sql_type: SqlType) -> Vec<u8> {
     let mut key = Vec::new();
     match (value, (sql_type == SqlType::Json).then(|| parsed(value)).flatten()) {
         (_, Some(document)) => put_value(&document, &mut key),
-        (Datum::Text(text), _) => put_string(text, &mut key),
+        (Datum::Text(text) | Datum::Json(text, _), _) => put_string(text, &mut key),
+        // The binder converts these to JSON if documents can contain them.
         (Datum::Binary(_) | Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_), _) => {
-            key.push(Rank::Opaque as u8)
+            key.push(Rank::Binary as u8)
         }
         _ if sql_type == SqlType::Bool => put_value(&Json::Bool(value.truth() == Some(true)), &mut key),
         _ => put_number(value, &mut key),
@@ -100,9 +125,12 @@ fn put_value(value: &Json<'_>, key: &mut Vec<u8>) {
     match value {
         Json::Null => key.push(Rank::Null as u8),
         Json::Bool(value) => key.extend([Rank::Boolean as u8, u8::from(*value)]),
-        Json::Number(digits) if document::is_long_decimal(digits) => put_number(&Datum::from(&**digits), key),
-        Json::Number(digits) => put_number(&document::number(digits), key),
+        Json::Number(digits, _) if document::is_long_decimal(digits) => {
+            put_number(&Datum::from(&**digits), key)
+        }
+        Json::Number(digits, _) => put_number(&document::number(digits), key),
         Json::String(text) => put_string(text, key),
+        Json::Typed(text, of) => of.put_key(text, key),
         Json::Array(items) => {
             key.push(Rank::Array as u8);
             items.iter().for_each(|item| put_value(item, key));

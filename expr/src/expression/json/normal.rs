@@ -8,10 +8,11 @@ use std::borrow::Cow;
 use super::{
     document::{DEPTH_MAX, double_digits, name_order, write_string},
     parse::Cursor,
+    typed,
 };
+use crate::value::Datum;
 
 /// The normal form of a string that is stored in a JSON column; `None` if it is invalid or exceeds a limit.
-#[doc(hidden)]
 pub fn normal_input(text: &str) -> Option<String> {
     rewrite(text, false)
 }
@@ -19,28 +20,59 @@ pub fn normal_input(text: &str) -> Option<String> {
 /// The normal form of the text of a JSON column; `None` if it is normal already, is invalid or exceeds a limit.
 ///
 /// A document that is otherwise normal keeps numbers such as `1.50`, because that is how a JSON function writes a DECIMAL.
-#[doc(hidden)]
 pub fn normal_column(text: &str) -> Option<String> {
-    if rewrite(text, true)? == text { None } else { rewrite(text, false) }
+    match normal_value(text)? {
+        Datum::Text(normal) | Datum::Json(normal, _) => Some(normal),
+        _ => None,
+    }
 }
 
-fn rewrite(text: &str, keeps_decimals: bool) -> Option<String> {
+/// Like [`normal_column`], with the types that the text [marks](typed).
+pub(super) fn normal_value(text: &str) -> Option<Datum> {
+    let kept = rewrite(text, true)?;
+    if kept != text {
+        return rewrite(text, false).map(Datum::Text);
+    }
+    kept.contains('\t').then(|| typed::datum(kept))
+}
+
+/// Gives a value that was read from a JSON column its normal form.
+pub fn normalize_column(value: &mut Datum) {
+    if let Datum::Text(text) = value
+        && let Some(normal) = normal_value(text)
+    {
+        *value = normal;
+    }
+}
+
+/// The value of the text of a JSON column, which is not normalized.
+pub(crate) fn column_value(text: String) -> Datum {
+    let is_marked = text.contains("\t ") && rewrite(&text, true).is_some_and(|kept| kept == text);
+    if is_marked { typed::datum(text) } else { Datum::Text(text) }
+}
+
+fn rewrite(text: &str, keeps_types: bool) -> Option<String> {
     let mut writer =
-        Rewriter { cursor: Cursor { text, at: 0 }, keeps_decimals, out: String::with_capacity(text.len()) };
+        Rewriter { cursor: Cursor { text, at: 0 }, keeps_types, out: String::with_capacity(text.len()) };
     writer.value(0)?;
     writer.cursor.peek().is_none().then_some(writer.out)
 }
 
 struct Rewriter<'t> {
     cursor: Cursor<'t>,
-    keeps_decimals: bool,
+    /// Whether marks and the digits of decimals are copied.
+    keeps_types: bool,
     out: String,
 }
 
 impl Rewriter<'_> {
     /// Copies a value that is inside `level` containers.
     fn value(&mut self, level: usize) -> Option<()> {
-        match self.cursor.peek()? {
+        let first = self.cursor.peek()?;
+        if self.keeps_types && matches!(first, b'"' | b'-' | b'0'..=b'9') {
+            self.out.extend(self.cursor.mark());
+        }
+        match first {
             b'[' | b'{' if level >= DEPTH_MAX => None,
             b'[' => self.list("[", "]", |writer| writer.value(level + 1)),
             b'{' => self.object(level),
@@ -61,7 +93,7 @@ impl Rewriter<'_> {
 
     fn number(&mut self) -> Option<()> {
         let digits = self.cursor.number().ok()?;
-        let is_decimal = self.keeps_decimals && !digits.contains(['e', 'E']);
+        let is_decimal = self.keeps_types && !digits.contains(['e', 'E']);
         if digits == "-0" {
             self.out += "0";
         } else if is_decimal || digits.parse::<i64>().is_ok() || digits.parse::<u64>().is_ok() {

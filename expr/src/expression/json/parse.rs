@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::document::{DEPTH_MAX, Json, Member, Meter, double_digits, too_deep};
+use super::{
+    document::{DEPTH_MAX, Json, Member, Meter, double_digits, too_deep},
+    typed::{ScalarType, mark_in},
+};
 use crate::error::SqlError;
 
 /// How numbers that are not 64-bit integers are read.
@@ -10,6 +13,8 @@ use crate::error::SqlError;
 pub(super) enum Numbers {
     /// With their digits, as in a value of type JSON.
     AsWritten,
+    /// Likewise, and [marks](super::typed) give scalars their types.
+    Marked,
     /// As DOUBLE values, as in a string that is converted to JSON.
     Normalized,
 }
@@ -59,6 +64,11 @@ impl<'t> Cursor<'t> {
         self.at +=
             self.rest().bytes().take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r')).count();
         self.rest().bytes().next()
+    }
+
+    /// The [mark](super::typed) that ends at this position.
+    pub fn mark(&self) -> Option<&'static str> {
+        mark_in(&self.text[..self.at])
     }
 
     /// Skips white space, and then this token if it is next.
@@ -161,10 +171,18 @@ impl<'t> Parser<'t, '_> {
     /// Reads a value that is inside `level` containers.
     fn value(&mut self, level: usize) -> Result<Json<'t>, Invalid> {
         let cursor = &mut self.cursor;
-        match cursor.peek() {
+        let first = cursor.peek();
+        let mark = if self.numbers == Numbers::Marked { cursor.mark() } else { None };
+        match first {
             Some(b'[' | b'{') if level >= DEPTH_MAX => Err(too_deep().into()),
-            Some(b'-' | b'0'..=b'9') => self.number(),
-            _ if cursor.eat("\"") => cursor.string().map(Json::String),
+            Some(b'-' | b'0'..=b'9') => self.number(mark.is_some()),
+            _ if cursor.eat("\"") => {
+                let text = cursor.string()?;
+                Ok(match mark.and_then(|mark| ScalarType::of(&text, mark)) {
+                    Some(of) => Json::Typed(text, of),
+                    None => Json::String(text),
+                })
+            }
             _ if cursor.eat("[") => {
                 let missing = "Missing a comma or ']' after an array element.";
                 self.list("]", missing, |parser| parser.value(level + 1)).map(Json::Array)
@@ -212,12 +230,12 @@ impl<'t> Parser<'t, '_> {
         Ok((name, self.value(level)?))
     }
 
-    fn number(&mut self) -> Result<Json<'t>, Invalid> {
+    fn number(&mut self, is_marked: bool) -> Result<Json<'t>, Invalid> {
         let start = self.cursor.at;
         let digits = self.cursor.number()?;
-        Ok(Json::Number(match digits {
+        let digits = match digits {
             "-0" => "0".into(),
-            _ if self.numbers == Numbers::AsWritten
+            _ if self.numbers != Numbers::Normalized
                 || digits.parse::<i64>().is_ok()
                 || digits.parse::<u64>().is_ok() =>
             {
@@ -230,6 +248,7 @@ impl<'t> Parser<'t, '_> {
                 self.meter.hold(text.capacity())?;
                 text.into()
             }
-        }))
+        };
+        Ok(Json::Number(digits, is_marked))
     }
 }

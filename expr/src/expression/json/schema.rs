@@ -37,7 +37,7 @@ fn all<T>(items: impl IntoIterator<Item = T>, mut holds: impl FnMut(T) -> Verdic
 }
 
 fn number(value: Option<&Json<'_>>) -> Option<f64> {
-    if let Some(Json::Number(digits)) = value { digits.parse().ok() } else { None }
+    if let Some(Json::Number(digits, _)) = value { digits.parse().ok() } else { None }
 }
 
 fn list<'s, 't>(schema: &'s Json<'t>, keyword: &str) -> Option<&'s [Json<'t>]> {
@@ -59,8 +59,8 @@ fn has_type(value: &Json<'_>, name: &Json<'_>) -> bool {
     match value {
         Json::Null => name == "null",
         Json::Bool(_) => name == "boolean",
-        Json::Number(digits) => name == "number" || name == "integer" && !digits.contains(['.', 'e', 'E']),
-        Json::String(_) => name == "string",
+        Json::Number(digits, _) => name == "number" || name == "integer" && !digits.contains(['.', 'e', 'E']),
+        Json::String(_) | Json::Typed(..) => name == "string",
         Json::Array(_) => name == "array",
         Json::Object(_) => name == "object",
     }
@@ -101,8 +101,8 @@ impl Validator<'_> {
         }
         let is_accepted = match value {
             Json::Null | Json::Bool(_) => true,
-            Json::Number(_) => number(Some(value)).is_some_and(|value| accepts_number(schema, value)),
-            Json::String(text) => self.accepts_string(schema, text)?,
+            Json::Number(..) => number(Some(value)).is_some_and(|value| accepts_number(schema, value)),
+            Json::String(text) | Json::Typed(text, _) => self.accepts_string(schema, text)?,
             Json::Array(items) => self.accepts_array(schema, items, depth + 1)?,
             Json::Object(_) => self.accepts_object(schema, value, depth + 1)?,
         };

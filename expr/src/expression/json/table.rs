@@ -79,8 +79,10 @@ impl JsonTable {
             rows: KeptRows::new(context.keep()),
             memory: context.keep(),
         };
-        if let Datum::Text(text) = document {
-            expansion.expand(&level, &read(text, Numbers::AsWritten, &meter)?)?;
+        match document {
+            Datum::Text(text) => expansion.expand(&level, &read(text, Numbers::AsWritten, &meter)?)?,
+            Datum::Json(_, marked) => expansion.expand(&level, &read(marked, Numbers::Marked, &meter)?)?,
+            _ => {}
         }
         Ok(expansion.rows)
     }
@@ -182,7 +184,7 @@ impl Expansion<'_> {
         };
         let value = match found[..] {
             _ if cell.declared.tests_existence => {
-                self.converted(cell, &Json::Number(if found.is_empty() { "0" } else { "1" }.into()))
+                self.converted(cell, &Json::Number(if found.is_empty() { "0" } else { "1" }.into(), false))
             }
             [] => {
                 let text = format!("Missing value for JSON_TABLE column '{name}'");
@@ -207,10 +209,10 @@ impl Expansion<'_> {
         let scalar = match value {
             Json::Null => return Ok(Datum::Null),
             _ if to == SqlType::Json => value.to_datum()?,
-            Json::Number(digits) if !to.is_string() && !digits.contains(['e', 'E']) => {
+            Json::Number(digits, _) if !to.is_string() && !digits.contains(['e', 'E']) => {
                 Datum::parse_exact(digits).or_else(|| value.scalar()).unwrap_or_default()
             }
-            Json::Bool(_) | Json::Number(_) if to.is_string() => value.to_datum()?,
+            Json::Bool(_) | Json::Number(..) if to.is_string() => value.to_datum()?.untyped(),
             _ => value.scalar().ok_or_else(|| not_scalar(&cell.declared.name))?,
         };
         self.meter.step(scalar.bytes() / 64)?;

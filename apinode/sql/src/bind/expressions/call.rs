@@ -220,7 +220,7 @@ impl Binder<'_> {
                 Argument::Date => converted.push(self.dated(argument)),
                 Argument::Time => converted.push(timed(argument)),
                 Argument::Json => converted.push(json::document(argument, index, function.name())),
-                Argument::JsonValue => converted.push(json::value(names.for_json(argument))),
+                Argument::JsonValue => converted.push(self.json_scalar(names.for_json(argument))),
             }
         }
         let mut converted: Vec<Expr> = match alternatives.is_empty() {

@@ -201,7 +201,7 @@ impl Binder<'_> {
                 self.volatile.set(true);
                 expr.converted(Conversion::OnDay(temporal::split(self.local_now()).0))
             }
-            SqlType::Json => expr.converted(Conversion::JsonString),
+            SqlType::Json => self.json_temporal(expr, false),
             _ => expr,
         }
     }
@@ -223,6 +223,9 @@ impl Binder<'_> {
             }
             // A quotient keeps the digits beyond its scale.
             (SqlType::Null, _) | (SqlType::Decimal { .. }, SqlType::Decimal { .. }) => expr,
+            (SqlType::Json, _) if to != SqlType::Json && self.has_typed_json() => {
+                expr.converted(Conversion::Widen(to))
+            }
             (from, _)
                 if from == to || from.is_text() && to.is_text() || from.is_binary() && to.is_binary() =>
             {
@@ -288,7 +291,7 @@ impl Binder<'_> {
             (SqlType::Json, SqlType::Bool | SqlType::Integer { .. }) => names.number(expr.json_for_integer()),
             _ if to.is_number() && expr.member_number().is_some() => stored_member(expr),
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
-            (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
+            (SqlType::Json, SqlType::Time(_)) => self.json_temporal(expr, true),
             _ if to.is_temporal() => self.dated(expr),
             (SqlType::Year, SqlType::Enum(_)) => expr,
             // A computed number has no format.

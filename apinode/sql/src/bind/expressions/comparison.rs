@@ -146,6 +146,12 @@ impl Binder<'_> {
     pub(in crate::bind) fn comparable(&self, expr: Expr, other: SqlType, names: &Names<'_>) -> Expr {
         match expr.bound_type() {
             SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
+            own if other == SqlType::Json
+                && self.has_typed_json()
+                && (own.is_date_or_time() || own.is_binary() || matches!(own, SqlType::Bit(_))) =>
+            {
+                self.json_scalar(expr).converted(Conversion::JsonKey(SqlType::Json))
+            }
             _ if other == SqlType::Json => {
                 let kind = if is_condition(&expr) { SqlType::Bool } else { SqlType::Null };
                 expr.converted(Conversion::JsonKey(kind))

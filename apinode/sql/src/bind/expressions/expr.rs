@@ -117,7 +117,7 @@ impl Binder<'_> {
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {
-                Ok(json::cast(names.for_json(bind(expr)?)))
+                Ok(self.cast_to_json(names.for_json(bind(expr)?)))
             }
             Ast::Cast { expr, data_type: ast::DataType::Custom(name, _), .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }

@@ -1,14 +1,18 @@
 //! Conversions to JSON, and the JSON functions that have their own syntax.
 
 use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
-use twofold_expr::{group::aggregate::Concat, kind::Kind};
-use twofold_proto::{collation::Collator, limits::VALUE_BYTES_MAX};
+use twofold_expr::{
+    expression::json::{ELEMENT, TEMPORAL},
+    group::aggregate::Concat,
+    kind::Kind,
+};
+use twofold_proto::{collation::Collator, format::ClusterVersion, limits::VALUE_BYTES_MAX};
 
 use super::{
     comparison::is_condition,
     data_type::cast_type,
     names::Names,
-    subquery::{Answer, Given},
+    subquery::{Answer, Given, Subquery},
 };
 use crate::expression::Unary;
 use crate::{
@@ -37,61 +41,36 @@ pub(in crate::bind) fn document(expr: Expr, index: usize, function: &str) -> Exp
 }
 
 impl Names<'_> {
-    /// Prepares an operand for [`value`], which cannot tell a geometry, or the answer of EXISTS, ANY or ALL, by its form.
+    /// Prepares an operand for [`Binder::json_scalar`], which cannot tell a geometry, or the answer of EXISTS, ANY or ALL, by its form.
     pub(super) fn for_json(&self, expr: Expr) -> Expr {
-        match self.answer_of(&expr) {
-            Some(Answer::Exists | Answer::Set) => {
+        match self.is_truth_value(&expr) {
+            Some(true) => {
                 [Unary::Not; 2].into_iter().fold(expr, |expr, not| Expr::Unary(not, Box::new(expr)))
             }
             _ => self.as_geojson(expr),
         }
     }
 
-    /// The kind of the subquery whose answer an expression is.
-    fn answer_of(&self, expr: &Expr) -> Option<Answer> {
+    /// Whether a subquery's answer is a truth value; `None` for other expressions.
+    fn is_truth_value(&self, expr: &Expr) -> Option<bool> {
         let frame = self.frame?;
+        // MySQL replaces a subquery without tables by its expression.
+        let of = |Subquery { answer, select, .. }: &Subquery| {
+            matches!(answer, Answer::Exists | Answer::Set)
+                || select.from.sources.is_empty()
+                    && select.filter.is_none()
+                    && is_condition(&select.output[0].expr)
+        };
         match expr {
-            Expr::Among(..) => Some(Answer::Set),
+            Expr::Among(..) => Some(true),
             Expr::Given(at, _) if let Some(Given::Subquery(subquery)) = frame.given.borrow().get(*at) => {
-                Some(subquery.answer)
+                Some(of(subquery))
             }
             Expr::Column(at, _) => {
-                Some(frame.applied.borrow().get(at.checked_sub(frame.first_answer())?)?.subquery.answer)
+                Some(of(&frame.applied.borrow().get(at.checked_sub(frame.first_answer())?)?.subquery))
             }
             _ => None,
         }
-    }
-}
-
-/// An operand as a JSON value. A string becomes a JSON string.
-pub(in crate::bind) fn value(expr: Expr) -> Expr {
-    let kind = match expr.bound_type() {
-        SqlType::Json | SqlType::Null => return expr,
-        // It has the digits of its type.
-        SqlType::Decimal { .. } => return expr.into_string().converted(Conversion::Declare(SqlType::Json)),
-        _ if is_condition(&expr) => Kind::Tiny as i64,
-        // The codes of MySQL's column types, which are part of the JSON form of a binary string.
-        SqlType::Bit(_) => {
-            return Expr::Call(Function::JsonOfValue, vec![expr.into_string(), constant(&Datum::Int(16))]);
-        }
-        SqlType::Blob(_) if !matches!(expr, Expr::Column(..)) => 252,
-        SqlType::Blob(..=0xff) => 249,
-        SqlType::Blob(0x1_0000..=0xff_ffff) => 250,
-        SqlType::Blob(0x100_0000..) => 251,
-        SqlType::Blob(_) => 252,
-        SqlType::Binary(_) => 254,
-        _ => 15,
-    };
-    Expr::Call(Function::JsonOfValue, vec![expr, constant(&Datum::Int(kind))])
-}
-
-/// `CAST(expr AS JSON)`.
-pub(in crate::bind) fn cast(expr: Expr) -> Expr {
-    match expr.bound_type() {
-        SqlType::Enum(_) => value(expr),
-        from if from.is_text() => document(expr, 0, "cast_as_json"),
-        SqlType::Null => expr.converted(Conversion::Declare(SqlType::Json)),
-        _ => value(expr),
     }
 }
 
@@ -110,6 +89,59 @@ pub(in crate::bind) fn joined(item: Expr, separator: &[u8]) -> Aggregate {
 }
 
 impl Binder<'_> {
+    /// Whether dates, times, binary strings and decimals keep their types in a document.
+    pub(super) fn has_typed_json(&self) -> bool {
+        self.session.cluster_version >= ClusterVersion::V25
+    }
+
+    /// An operand as a JSON value. A string becomes a JSON string.
+    pub(in crate::bind) fn json_scalar(&self, expr: Expr) -> Expr {
+        let from = expr.bound_type();
+        let kind = match from {
+            SqlType::Json | SqlType::Null => return expr,
+            SqlType::Decimal { .. } if !self.has_typed_json() => {
+                return expr.into_string().converted(Conversion::Declare(SqlType::Json));
+            }
+            SqlType::Decimal { .. } | SqlType::Bit(_) | SqlType::Timestamp(_) => from.kind() as i64,
+            _ if is_condition(&expr) => Kind::Tiny as i64,
+            // The codes of MySQL's column types, which are part of the JSON form of a binary string.
+            SqlType::Blob(_) if !matches!(expr, Expr::Column(..)) => 252,
+            SqlType::Blob(..=0xff) => 249,
+            SqlType::Blob(0x1_0000..=0xff_ffff) => 250,
+            SqlType::Blob(0x100_0000..) => 251,
+            SqlType::Blob(_) => 252,
+            SqlType::Binary(_) => 254,
+            _ => 15,
+        };
+        // As strings, these have the digits or bytes of their types.
+        let expr =
+            if matches!(from, SqlType::Decimal { .. } | SqlType::Bit(_)) { expr.into_string() } else { expr };
+        let is_typed = self.has_typed_json().then(|| constant(&true.into()));
+        Expr::Call(
+            Function::JsonOfValue,
+            [expr, constant(&Datum::Int(kind))].into_iter().chain(is_typed).collect(),
+        )
+    }
+
+    /// A document as the string of a date, or else of a TIME.
+    pub(super) fn json_temporal(&self, document: Expr, is_time: bool) -> Expr {
+        let checked = match self.has_typed_json() {
+            true => TEMPORAL.call(vec![document, constant(&is_time.into())]),
+            false => document,
+        };
+        checked.converted(Conversion::JsonString)
+    }
+
+    /// `CAST(expr AS JSON)`.
+    pub(in crate::bind) fn cast_to_json(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            SqlType::Enum(_) => self.json_scalar(expr),
+            from if from.is_text() => document(expr, 0, "cast_as_json"),
+            SqlType::Null => expr.converted(Conversion::Declare(SqlType::Json)),
+            _ => self.json_scalar(expr),
+        }
+    }
+
     /// `column -> path` and `column ->> path`.
     #[inline(never)]
     pub(in crate::bind) fn json_path(
@@ -185,10 +217,7 @@ impl Binder<'_> {
             let mut operands = call.args.iter().map(operand).collect::<Result<Vec<Expr>, SqlError>>()?;
             let item = match enclose {
                 Function::JsonOfMembers => self.call(Function::JsonMember, operands, names)?,
-                _ => Expr::Call(
-                    Function::IfNull,
-                    vec![value(names.as_geojson(operands.remove(0))), constant(&"null".into())],
-                ),
+                _ => ELEMENT.call(vec![self.json_scalar(names.for_json(operands.remove(0)))]),
             };
             Ok(joined(item, b","))
         };

@@ -101,7 +101,7 @@ fn type_of(value: &Datum, reading: Reading) -> SqlType {
         }
         _ if reading == Reading::Date && has_time_of_day(value) => SqlType::DateTime(6),
         _ if reading == Reading::Date => SqlType::Date,
-        Datum::Text(_) => SqlType::Varchar(16_383),
+        Datum::Text(_) | Datum::Json(..) => SqlType::Varchar(16_383),
         Datum::Binary(_) => SqlType::Varbinary(65_535),
         Datum::Decimal(_) | Datum::Wide(_) => typing::decimal_type(u8::MAX, datum_type(value).decimals()),
         _ => datum_type(value),

@@ -2,7 +2,7 @@
 
 #[doc(inline)]
 pub use twofold_expr::defaults::{clock_for, current_time};
-use twofold_expr::{defaults::Omitted, expression::json::normal_column};
+use twofold_expr::{defaults::Omitted, expression::json::normalize_column};
 use twofold_proto::{
     catalog::ColumnDef,
     operation::ResultRef,
@@ -80,7 +80,9 @@ pub(crate) fn limit_value(value: &Datum) -> Result<u64, SqlError> {
     match value {
         Datum::Null => Ok(0),
         // Some drivers send every parameter as a string.
-        Datum::Text(_) | Datum::Binary(_) => value.text().trim().parse().map_err(|_| wrong()),
+        Datum::Text(_) | Datum::Json(..) | Datum::Binary(_) => {
+            value.text().trim().parse().map_err(|_| wrong())
+        }
         number => u64::try_from(number.to_i128().ok_or_else(wrong)?).map_err(negative),
     }
 }
@@ -303,10 +305,8 @@ pub(crate) fn normalize_json(table: &BoundTable, row: &mut [Datum]) {
         return;
     }
     for (value, declared) in row.iter_mut().zip(&table.columns) {
-        if let (Datum::Text(text), SqlType::Json) = (value, declared.sql_type)
-            && let Some(normal) = normal_column(text)
-        {
-            *text = normal;
+        if declared.sql_type == SqlType::Json {
+            normalize_column(value);
         }
     }
 }

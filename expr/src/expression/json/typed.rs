@@ -1,0 +1,112 @@
+//! Dates, times, binary strings and decimals in a document, whose types JSON text cannot express.
+//!
+//! The *marked text* of a document is its normal form, with a tab and a space before each such scalar. The spelling of the scalar
+//! then tells its type. Rows store the marked text, so it remains valid JSON for every protocol and for the binary log.
+//! SQL shows only the text without marks.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+
+use super::Rank;
+use crate::{kind::Kind, temporal_input::time_from_text, value::Datum};
+
+const MARK: &str = "\t ";
+/// A TIMESTAMP is spelled like a DATETIME.
+const TIMESTAMP_MARK: &str = "\t\t ";
+const BINARY_PREFIX: &str = "base64:type";
+/// The bytes that make a line of 76 characters.
+const BASE64_LINE_BYTES: usize = 57;
+
+/// The type of a scalar that prints as a string, but is none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ScalarType {
+    Date,
+    Time,
+    DateTime,
+    Timestamp,
+    /// A binary string, with MySQL's code of its column type.
+    Binary(u8),
+}
+
+/// The mark that the white space before a scalar is, if any.
+pub(super) fn mark_in(space: &str) -> Option<&'static str> {
+    [TIMESTAMP_MARK, MARK].into_iter().find(|mark| space.ends_with(mark))
+}
+
+/// The mark of a DECIMAL.
+pub(super) const DECIMAL_MARK: &str = MARK;
+
+/// The value of a document's marked text.
+pub(crate) fn datum(marked: String) -> Datum {
+    // Strings escape their tabs, so every tab belongs to a mark.
+    if !marked.contains('\t') {
+        return Datum::Text(marked);
+    }
+    let plain = marked.split('\t').map(|part| part.strip_prefix(' ').unwrap_or(part)).collect();
+    Datum::Json(plain, marked.into())
+}
+
+/// How a document spells a binary string.
+pub(super) fn binary_text(bytes: &[u8], kind: u8) -> String {
+    let lines: Vec<String> = bytes.chunks(BASE64_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
+    format!("{BINARY_PREFIX}{kind}:{}", lines.join("\n"))
+}
+
+impl ScalarType {
+    /// The type of a marked string; `None` if the string has the spelling of none.
+    pub fn of(text: &str, mark: &str) -> Option<ScalarType> {
+        if let Some(rest) = text.strip_prefix(BINARY_PREFIX) {
+            return rest.split_once(':')?.0.parse().ok().map(ScalarType::Binary);
+        }
+        let has_shape = |shape: &str| {
+            let fits = |(byte, wanted): (u8, u8)| byte == wanted || wanted == b'0' && byte.is_ascii_digit();
+            text.strip_prefix('-').unwrap_or(text).len() == shape.len()
+                && text.bytes().rev().zip(shape.bytes().rev()).all(fits)
+        };
+        if has_shape("0000-00-00") {
+            Some(ScalarType::Date)
+        } else if has_shape("0000-00-00 00:00:00.000000") {
+            Some(if mark == TIMESTAMP_MARK { ScalarType::Timestamp } else { ScalarType::DateTime })
+        } else {
+            (has_shape("00:00:00.000000") || has_shape("000:00:00.000000")).then_some(ScalarType::Time)
+        }
+    }
+
+    pub fn mark(self) -> &'static str {
+        if self == ScalarType::Timestamp { TIMESTAMP_MARK } else { MARK }
+    }
+
+    /// The result of JSON_TYPE.
+    pub fn name(self) -> &'static str {
+        match self {
+            ScalarType::Date => "DATE",
+            ScalarType::Time => "TIME",
+            ScalarType::DateTime => "DATETIME",
+            ScalarType::Timestamp => "TIMESTAMP",
+            ScalarType::Binary(kind) if kind == Kind::Bit as u8 => "BIT",
+            ScalarType::Binary(_) => "BLOB",
+        }
+    }
+
+    /// Appends bytes that sort as the scalar with this spelling does.
+    pub fn put_key(self, text: &str, key: &mut Vec<u8>) {
+        match self {
+            ScalarType::Date => key.extend([Rank::Date as u8].iter().chain(text.as_bytes())),
+            ScalarType::DateTime | ScalarType::Timestamp => {
+                key.extend([Rank::DateTime as u8].iter().chain(text.as_bytes()));
+            }
+            ScalarType::Time => {
+                let span = time_from_text(text.as_bytes()).map_or(0, |read| read.value);
+                key.push(Rank::Time as u8);
+                key.extend((span ^ i64::MIN).to_be_bytes());
+            }
+            ScalarType::Binary(kind) => {
+                key.extend([Rank::Binary as u8, kind]);
+                for line in text.rsplit(':').next().unwrap_or_default().lines() {
+                    // The prefix of each byte frees zero for the terminator.
+                    key.extend(STANDARD.decode(line).into_iter().flatten().flat_map(|byte| [1, byte]));
+                }
+                key.push(0);
+            }
+        }
+    }
+}
