@@ -25,6 +25,8 @@ class Client:
             host="127.0.0.1", port=port, user="root", database="twofold", autocommit=True, client_flag=flags
         )
         self.redis = Connection()
+        # A command with 100,000 keys takes seconds on a busy host.
+        self.redis.socket.settimeout(600)
 
     def sql(self, text):
         try:
