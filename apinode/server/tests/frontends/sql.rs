@@ -393,12 +393,8 @@ fn tables_are_joined() {
         "0 1 2"
     );
     client.done("ROLLBACK");
-    // A periodic request of the node or the planner can use up a fault, but not several in a row.
-    let with_fault = |_| {
-        faults.lock().unwrap().push(Error::new(ErrorCode::Overloaded, "x"));
-        client.query("SELECT 1 FROM u JOIN t ON t.id = u.t_id").number()
-    };
-    assert_eq!((0..3).map(with_fault).find(|number| *number != 0), Some(1297));
+    faults.lock().unwrap().push(Error::new(ErrorCode::Overloaded, "x"));
+    assert_eq!(client.query("SELECT 1 FROM u JOIN t ON t.id = u.t_id").number(), 1297);
     client.done("CREATE TABLE w (id INT PRIMARY KEY, s TEXT)");
     let values: Vec<String> = (0..40).map(|id| format!("({id}, '{}')", "x".repeat(30_000))).collect();
     client.done(&format!("INSERT INTO w VALUES {}", values.join(", ")));

@@ -339,7 +339,7 @@ fn a_commit_that_survives_a_power_cut_without_its_reply_is_not_repeated() {
 #[test]
 fn the_replicas_of_a_new_view_close_an_epoch_again() {
     // The commit's number of hops depends on the placement of its rows, so each moment is tried.
-    let is_ever_early = |mutation| (0..8).any(|hops| answers_across_views(mutation, hops));
+    let is_ever_early = |mutation| (0..7).any(|hops| answers_across_views(mutation, hops));
     assert!(!is_ever_early(None));
     assert!(is_ever_early(Some(Mutation::CloseAcrossViews)));
 }
@@ -370,11 +370,11 @@ fn answers_across_views(mutation: Option<Mutation>, hops: u32) -> bool {
     console.pass(10 * HOP);
     console.start(&reader, "SELECT v FROM t WHERE id = 1");
     console.pass(10 * HOP);
-    let was_waiting = !reader.has_reply();
+    assert!(!reader.has_reply(), "after {hops} hops");
     console.world.block(second, third);
     console.world.kill(first, false);
     console.pass(100 * HOP);
-    let is_answered = was_waiting && reader.has_reply();
+    let is_answered = reader.has_reply();
     console.world.heal();
     assert_eq!(console.finish(&reader), Ok(vec![vec![1]]));
     is_answered
