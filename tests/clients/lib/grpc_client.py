@@ -93,6 +93,18 @@ def refused(call, status, code, number=None):
     return error
 
 
+def check_status(commit):
+    """An outcome may be discarded as soon as its client has been answered, so this commits until one is still known."""
+    end = time.monotonic() + PATIENCE
+    while True:
+        answer = commit()
+        status = API.TransactionStatus(tf.TransactionStatusRequest(token=answer.token), timeout=PATIENCE)
+        if (status.state, status.epoch) != (tf.FINISHED, 0):
+            break
+        assert time.monotonic() < end
+    assert (status.state, status.epoch) == (tf.COMMITTED, answer.epoch), status
+
+
 class Session:
     """A stream of statements; answers by the number of their request."""
 
@@ -231,8 +243,7 @@ def test_session():
     committed = session.run(1, end=tf.COMMIT)
     assert committed.state == tf.COMMITTED and committed.epoch > 0
     assert (balance(table, "ann"), balance(table, "bob")) == (7, 13)
-    status = API.TransactionStatus(tf.TransactionStatusRequest(token=committed.token), timeout=PATIENCE)
-    assert (status.state, status.epoch) == (tf.COMMITTED, committed.epoch), status
+    check_status(lambda: session.run(4, add(table, "bob", 1), begin=True, end=tf.COMMIT))
     session.run(2, add(table, "ann", 1), begin=True)
     assert session.run(2, end=tf.ROLLBACK).state == tf.ABORTED
     assert balance(table, "ann") == 7
@@ -289,11 +300,8 @@ def test_deadlock_is_broken():
 
 def test_transaction_status():
     table = create("status")
-    answer = execute(insert(table, "ann", 1))
-    status = API.TransactionStatus(tf.TransactionStatusRequest(token=answer.token), timeout=PATIENCE)
-    # Its client has been answered: it may have been forgotten already.
-    assert status.state in (tf.COMMITTED, tf.FINISHED)
-    assert status.epoch in (answer.epoch, 0)
+    execute(insert(table, "ann", 1))
+    check_status(lambda: execute(add(table, "ann", 1)))
     wrong = tf.TransactionStatusRequest(token=b"nonsense")
     refused(lambda: API.TransactionStatus(wrong, timeout=PATIENCE), grpc.StatusCode.INVALID_ARGUMENT, "TF-1001")
 
