@@ -207,7 +207,8 @@ fn about(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
-/// The timeouts allow for nodes that run fifty times slower.
+/// The timeouts allow for nodes that run fifty times slower. Epochs are as long as those of an idle cluster, so that the
+/// background work is the same as that which is subtracted. Otherwise a count would grow with the time that an operation takes.
 fn config(offset: u16, sql_profile: &str) -> String {
     let [mgm, web, data1, data2, grpc, memcached, sql, redis, metrics] =
         [MGM_PORT, 1188, 2202, 2203, GRPC_PORT, MEMCACHED_PORT, SQL_PORT, REDIS_PORT, 9464]
@@ -221,6 +222,7 @@ fn config(offset: u16, sql_profile: &str) -> String {
         [cluster]
         sql_profile = '{sql_profile}'
         durability = 'memory'
+        epoch_ms = 200
         heartbeat_ms = 1000
         lease_ms = 4000
         failure_ms = 120000
