@@ -162,30 +162,15 @@ pub(super) fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> R
 }
 
 pub(super) static JSON_INTEGER: &NamedFunction =
-    &NamedFunction::internal(&["json_integer"], &[Argument::Any], SqlType::Json, json_integer);
+    &NamedFunction::internal(&["json_integer"], &[Argument::Any], SqlType::Json, json::for_integer);
 
 impl super::tree::Expr {
     /// Prepares a JSON document for an integer column. A DECIMAL is rounded away from zero at a half.
     /// A string that is more than an integer warns, and keeps its leading digits.
-    #[doc(hidden)]
     #[must_use]
     pub fn json_for_integer(self) -> Self {
         JSON_INTEGER.call(vec![self])
     }
-}
-
-fn json_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
-    let document = &call.values[0];
-    if let Some(rounded) = json::decimal(document).and_then(|exact| exact.rescaled(0)) {
-        return Ok(Datum::Text(rounded.text()));
-    }
-    let Datum::Text(text) = json::scalar(document.clone()) else { return Ok(document.clone()) };
-    let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();
-    if !digits.is_empty() && digits == text.trim_ascii_start() {
-        return Ok(document.clone());
-    }
-    call.context.warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to INTEGER: '{text:.128}'"))?;
-    Ok(Datum::Text(Datum::parse_exact(digits).unwrap_or(Datum::Int(0)).text()))
 }
 
 /// The number that the bytes of a hexadecimal literal stand for; `None` past 64 bits.
@@ -205,7 +190,7 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
 ///
 /// # Errors
 /// None at present.
-pub fn as_type(datum: Datum, wanted: SqlType) -> Result<Datum, SqlError> {
+pub(crate) fn as_type(datum: Datum, wanted: SqlType) -> Result<Datum, SqlError> {
     Ok(match (wanted, datum) {
         (_, Datum::Null) => Datum::Null,
         (SqlType::Decimal { scale, .. }, datum) => datum.rescaled(scale).unwrap_or(datum),
@@ -238,7 +223,7 @@ pub(super) fn warn_no_date(value: &Datum, context: &Context<'_>) -> Result<(), S
 ///
 /// # Errors
 /// The warning about a string that is not a number, where it is an error.
-pub fn to_float(datum: &Datum, context: &Context<'_>) -> Result<f64, SqlError> {
+pub(crate) fn to_float(datum: &Datum, context: &Context<'_>) -> Result<f64, SqlError> {
     let Some(bytes) = datum.as_bytes() else { return Ok(datum.to_f64()) };
     let (value, complete) = number_prefix(&String::from_utf8_lossy(bytes));
     if !complete && !bytes.trim_ascii().is_empty() {
@@ -356,7 +341,7 @@ pub(super) fn read_span(datum: &Datum) -> Option<Read<i64>> {
 ///
 /// # Errors
 /// The warning, where it is an error.
-pub fn to_time(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
+pub(crate) fn to_time(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
     let read = match datum {
         Datum::Date(days) if *days != temporal::ZERO_DAY => return Ok(Some(temporal::date_time(*days, 0))),
         Datum::DateTime(at) if temporal::split(*at).0 != temporal::ZERO_DAY => return Ok(Some(*at)),

@@ -2,7 +2,7 @@
 
 use super::{
     document::{Json, Meter},
-    parse::{Invalid, Numbers, parse},
+    parse::{Invalid, parse},
     path::Path,
 };
 use crate::{
@@ -21,14 +21,20 @@ pub(super) struct Arguments<'c> {
 pub(super) fn text_of<'v>(value: &'v Datum, number: i64, function: &str) -> Result<&'v str, SqlError> {
     match value {
         Datum::Text(text) | Datum::Json(text, _) => Ok(text),
-        Datum::Binary(_) => Err(binary_string()),
-        _ => Err(SqlError::new(
+        _ => Err(not_text(value, number, function)),
+    }
+}
+
+fn not_text(value: &Datum, number: i64, function: &str) -> SqlError {
+    match value {
+        Datum::Binary(_) => binary_string(),
+        _ => SqlError::new(
             codes::JSON_ARGUMENT_TYPE,
             format!(
                 "Invalid data type for JSON data in argument {number} to function {function}; a JSON string or JSON type is \
                  required."
             ),
-        )),
+        ),
     }
 }
 
@@ -64,11 +70,8 @@ impl<'c> Arguments<'c> {
         if value.is_null() {
             return Ok(Json::Null);
         }
-        match value {
-            Datum::Json(_, marked) => parse(marked, Numbers::Marked, &self.meter),
-            _ => parse(text_of(value, number, function)?, Numbers::AsWritten, &self.meter),
-        }
-        .map_err(|invalid| invalid.in_argument(number, function))
+        let (text, numbers) = super::source(value).ok_or_else(|| not_text(value, number, function))?;
+        parse(text, numbers, &self.meter).map_err(|invalid| invalid.in_argument(number, function))
     }
 
     pub fn path(&self, index: usize) -> Result<Path<'c>, SqlError> {

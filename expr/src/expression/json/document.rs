@@ -7,7 +7,7 @@ use std::{
     fmt::Write,
 };
 
-use super::typed::{self, DECIMAL_MARK, ScalarType};
+use super::typed::{self, MARK, ScalarType};
 use crate::{
     budget::Kept,
     error::{SqlError, codes},
@@ -197,9 +197,8 @@ impl<'t> Json<'t> {
 
     /// Appends the text of a value that is inside `level` containers.
     pub fn write(&self, out: &mut String, level: usize, layout: Layout) -> Result<(), SqlError> {
-        let pretty = layout == Layout::Pretty;
         let new_line = |out: &mut String, level: usize| {
-            if pretty {
+            if layout == Layout::Pretty {
                 out.push('\n');
                 out.extend(std::iter::repeat_n("  ", level));
             }
@@ -207,9 +206,9 @@ impl<'t> Json<'t> {
         match self {
             Json::Null => *out += "null",
             Json::Bool(value) => *out += if *value { "true" } else { "false" },
-            Json::Number(digits, true) if !pretty => out.extend([DECIMAL_MARK, digits]),
+            Json::Number(digits, true) if layout == Layout::Marked => out.extend([MARK, digits]),
             Json::Number(digits, _) => *out += digits,
-            Json::Typed(text, of) if !pretty => {
+            Json::Typed(text, of) if layout == Layout::Marked => {
                 *out += of.mark();
                 write_string(text, out)?;
             }
@@ -220,7 +219,7 @@ impl<'t> Json<'t> {
                 out.push(if members.is_some() { '{' } else { '[' });
                 for (index, child) in self.children().enumerate() {
                     if index > 0 {
-                        *out += if pretty { "," } else { ", " };
+                        *out += if layout == Layout::Pretty { "," } else { ", " };
                     }
                     new_line(out, level + 1);
                     if let Some(members) = members {

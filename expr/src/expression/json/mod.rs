@@ -4,7 +4,6 @@
 mod arguments;
 pub(super) mod create;
 mod document;
-#[doc(hidden)]
 pub mod elements;
 pub(super) mod inspect;
 pub(super) mod modify;
@@ -25,10 +24,14 @@ use self::{
     document::{Json, Meter},
     parse::Numbers,
 };
-use crate::{types::SqlType, value::Datum};
+use crate::{
+    error::{SqlError, codes},
+    types::SqlType,
+    value::{Datum, split_number},
+};
 
 /// The document that this text stands for.
-pub(crate) fn normal_text(text: &str, context: &super::Context<'_>) -> Result<Datum, crate::error::SqlError> {
+pub(crate) fn normal_text(text: &str, context: &super::Context<'_>) -> Result<Datum, SqlError> {
     let values = [Datum::from(text)];
     let call = super::function::Call {
         function: super::Function::JsonOfText,
@@ -71,37 +74,64 @@ enum Rank {
     Binary,
 }
 
+/// The text from which a document is parsed, with its [marks](typed); `None` unless it is a character string.
+fn source(document: &Datum) -> Option<(&str, Numbers)> {
+    match document {
+        Datum::Json(_, marked) => Some((marked, Numbers::Marked)),
+        Datum::Text(text) => Some((text, Numbers::AsWritten)),
+        _ => None,
+    }
+}
+
 fn parsed(document: &Datum) -> Option<Json<'_>> {
     let (text, numbers) = match document {
-        Datum::Json(_, marked) => (&**marked, Numbers::Marked),
-        other => (str::from_utf8(other.as_bytes()?).ok()?, Numbers::AsWritten),
+        Datum::Binary(bytes) => (str::from_utf8(bytes).ok()?, Numbers::AsWritten),
+        other => source(other)?,
     };
     parse::parse(text, numbers, &Meter::unlimited()).ok()
 }
 
-/// The number, string or boolean in a document. Any other document becomes its text.
-pub(super) fn scalar(document: Datum) -> Datum {
-    let scalar = parsed(&document).and_then(|value| match value {
+/// A number, string or boolean as a value of SQL.
+fn plain_scalar(value: Json<'_>) -> Option<Datum> {
+    match value {
         Json::Number(digits, _) if document::is_long_decimal(&digits) => {
             Some(Datum::Text(digits.into_owned()))
         }
         Json::Typed(..) => None,
         other => other.scalar().filter(|scalar| !scalar.is_null()),
-    });
-    scalar.unwrap_or_else(|| document.untyped())
+    }
 }
 
-/// The value of a document that is a DECIMAL.
-pub(super) fn decimal(document: &Datum) -> Option<Datum> {
-    parsed(document)?.decimal()
+/// The number, string or boolean in a document. Any other document becomes its text.
+pub(super) fn scalar(document: Datum) -> Datum {
+    parsed(&document).and_then(plain_scalar).unwrap_or_else(|| document.untyped())
 }
 
 /// Like [`scalar`], but a date or time also becomes its spelling.
 pub(super) fn string(document: Datum) -> Datum {
-    match parsed(&document) {
-        Some(Json::String(text) | Json::Typed(text, _)) => Datum::Text(text.into_owned()),
-        _ => scalar(document),
+    let scalar = parsed(&document).and_then(|value| match value {
+        Json::String(text) | Json::Typed(text, _) => Some(Datum::Text(text.into_owned())),
+        other => plain_scalar(other),
+    });
+    scalar.unwrap_or_else(|| document.untyped())
+}
+
+/// Implements [`Expr::json_for_integer`](super::tree::Expr::json_for_integer).
+pub(super) fn for_integer(call: &super::function::Call<'_>) -> Result<Datum, SqlError> {
+    let document = &call.values[0];
+    let value = parsed(document);
+    if let Some(rounded) = value.as_ref().and_then(|value| value.decimal()?.rescaled(0)) {
+        return Ok(Datum::Text(rounded.text()));
     }
+    let Datum::Text(text) = value.and_then(plain_scalar).unwrap_or_else(|| document.clone().untyped()) else {
+        return Ok(document.clone());
+    };
+    let digits = split_number(&text).0.split(['.', 'e', 'E']).next().unwrap_or_default();
+    if !digits.is_empty() && digits == text.trim_ascii_start() {
+        return Ok(document.clone());
+    }
+    call.context.warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to INTEGER: '{text:.128}'"))?;
+    Ok(Datum::Text(Datum::parse_exact(digits).unwrap_or(Datum::Int(0)).text()))
 }
 
 /// Bytes that compare as the value does in a comparison with JSON. [`SqlType::Bool`] stands for a condition.

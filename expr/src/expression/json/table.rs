@@ -79,10 +79,8 @@ impl JsonTable {
             rows: KeptRows::new(context.keep()),
             memory: context.keep(),
         };
-        match document {
-            Datum::Text(text) => expansion.expand(&level, &read(text, Numbers::AsWritten, &meter)?)?,
-            Datum::Json(_, marked) => expansion.expand(&level, &read(marked, Numbers::Marked, &meter)?)?,
-            _ => {}
+        if let Some((text, numbers)) = super::source(document) {
+            expansion.expand(&level, &read(text, numbers, &meter)?)?;
         }
         Ok(expansion.rows)
     }

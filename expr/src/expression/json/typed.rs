@@ -9,7 +9,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::Rank;
 use crate::{kind::Kind, temporal_input::time_from_text, value::Datum};
 
-const MARK: &str = "\t ";
+pub(super) const MARK: &str = "\t ";
 /// A TIMESTAMP is spelled like a DATETIME.
 const TIMESTAMP_MARK: &str = "\t\t ";
 const BINARY_PREFIX: &str = "base64:type";
@@ -31,9 +31,6 @@ pub(super) enum ScalarType {
 pub(super) fn mark_in(space: &str) -> Option<&'static str> {
     [TIMESTAMP_MARK, MARK].into_iter().find(|mark| space.ends_with(mark))
 }
-
-/// The mark of a DECIMAL.
-pub(super) const DECIMAL_MARK: &str = MARK;
 
 /// The value of a document's marked text.
 pub(crate) fn datum(marked: String) -> Datum {

@@ -2,9 +2,17 @@
 
 use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
 use twofold_expr::{
-    expression::json::{ELEMENT, TEMPORAL},
-    group::aggregate::Concat,
+    aggregate::AggregateKind,
+    error::SqlError,
+    expression::{
+        Conversion, Function, Unary,
+        json::{ELEMENT, TEMPORAL},
+        tree::Expr,
+    },
+    group::aggregate::{Aggregate, Concat},
     kind::Kind,
+    types::SqlType,
+    value::Datum,
 };
 use twofold_proto::{collation::Collator, format::ClusterVersion, limits::VALUE_BYTES_MAX};
 
@@ -14,14 +22,7 @@ use super::{
     names::Names,
     subquery::{Answer, Given, Subquery},
 };
-use crate::expression::Unary;
-use crate::{
-    bind::{AggregateKind, Binder, constant, syntax_error, tree::Aggregate},
-    error::SqlError,
-    expression::{Conversion, Function, tree::Expr},
-    types::SqlType,
-    value::Datum,
-};
+use crate::bind::{Binder, constant, syntax_error};
 
 /// The result type of JSON_VALUE without RETURNING.
 const JSON_VALUE_TYPE: SqlType = SqlType::Varchar(512);
@@ -44,16 +45,14 @@ impl Names<'_> {
     /// Prepares an operand for [`Binder::json_scalar`], which cannot tell a geometry, or the answer of EXISTS, ANY or ALL, by its form.
     pub(super) fn for_json(&self, expr: Expr) -> Expr {
         match self.is_truth_value(&expr) {
-            Some(true) => {
-                [Unary::Not; 2].into_iter().fold(expr, |expr, not| Expr::Unary(not, Box::new(expr)))
-            }
-            _ => self.as_geojson(expr),
+            true => [Unary::Not; 2].into_iter().fold(expr, |expr, not| Expr::Unary(not, Box::new(expr))),
+            false => self.as_geojson(expr),
         }
     }
 
-    /// Whether a subquery's answer is a truth value; `None` for other expressions.
-    fn is_truth_value(&self, expr: &Expr) -> Option<bool> {
-        let frame = self.frame?;
+    /// Whether the expression is a subquery's answer, and a truth value.
+    fn is_truth_value(&self, expr: &Expr) -> bool {
+        let Some(frame) = self.frame else { return false };
         // MySQL replaces a subquery without tables by its expression.
         let of = |Subquery { answer, select, .. }: &Subquery| {
             matches!(answer, Answer::Exists | Answer::Set)
@@ -62,14 +61,14 @@ impl Names<'_> {
                     && is_condition(&select.output[0].expr)
         };
         match expr {
-            Expr::Among(..) => Some(true),
+            Expr::Among(..) => true,
             Expr::Given(at, _) if let Some(Given::Subquery(subquery)) = frame.given.borrow().get(*at) => {
-                Some(of(subquery))
+                of(subquery)
             }
-            Expr::Column(at, _) => {
-                Some(of(&frame.applied.borrow().get(at.checked_sub(frame.first_answer())?)?.subquery))
+            Expr::Column(at, _) if let Some(at) = at.checked_sub(frame.first_answer()) => {
+                frame.applied.borrow().get(at).is_some_and(|applied| of(&applied.subquery))
             }
-            _ => None,
+            _ => false,
         }
     }
 }
