@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twofold_sql::parse::text::quoted;
+use twofold_sql::parse::{quoting::Quoting, text::quoted};
 
 use super::words::{Word, words};
 use crate::table::put_bytes;
@@ -203,41 +203,24 @@ impl<'a> Text<'a> {
     }
 }
 
-/// The value of the string at the start, and what follows it.
-fn split_string(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let (mut value, mut rest) = (Vec::new(), &text[1..]);
-    loop {
-        let (byte, length) = match *rest {
-            [b'\'', b'\'', ..] => (b'\'', 2),
-            [b'\'', ..] => return Some((value, &rest[1..])),
-            [b'\\', b'0', ..] => (0, 2),
-            [b'\\', b'n', ..] => (b'\n', 2),
-            [b'\\', b'r', ..] => (b'\r', 2),
-            [b'\\', byte, ..] => (byte, 2),
-            _ => (*rest.first()?, 1),
-        };
-        value.push(byte);
-        rest = &rest[length..];
-    }
-}
-
 /// SHOW CREATE TABLE as text. MariaDB prints the default of a binary column as raw bytes, and MySQL the strings of expressions.
 fn with_hexadecimal_strings(shown: &[u8]) -> Option<String> {
     if let Ok(text) = str::from_utf8(shown) {
         return Some(text.into());
     }
-    let (mut text, mut rest) = (String::new(), shown);
+    let (mut text, mut rest, quoting) = (String::new(), shown, Quoting::default());
     while let Some(&first) = rest.first() {
-        let (value, after) = match first {
-            b'\'' => split_string(rest).map(|(value, after)| (Some(value), after))?,
-            b'`' => (None, &rest[memchr::memchr(b'`', &rest[1..])? + 2..]),
-            _ => (None, &rest[memchr::memchr2(b'\'', b'`', rest).unwrap_or(rest.len())..]),
+        let length = match first {
+            b'\'' | b'`' => quoting.length(rest)?,
+            _ => memchr::memchr2(b'\'', b'`', rest).unwrap_or(rest.len()),
         };
-        match str::from_utf8(&rest[..rest.len() - after.len()]) {
+        let (part, after) = rest.split_at(length);
+        match str::from_utf8(part) {
             Ok(part) => text += part,
+            Err(_) if first != b'\'' => return None,
             Err(_) => {
                 text += if text.ends_with(' ') { "" } else { " " };
-                put_bytes(&value?, &mut text);
+                put_bytes(&quoting.value(part), &mut text);
             }
         }
         rest = after;

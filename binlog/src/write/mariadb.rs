@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
+use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_proto::{catalog::TableDef, collation::Repertoire, constraint::CheckState};
 use twofold_sql::{
     bind::table_text::{ColumnText, Constraint, ConstraintText, TableText},
     parse::text::quoted,
-    types::{Declared, SqlType},
 };
 
 use super::{
@@ -57,8 +57,10 @@ fn with_equivalents(line: &str) -> String {
         match (*first, others) {
             ("_utf8mb4" | "_utf8mb3", [text, ..]) if text.starts_with('\'') => {}
             ("_latin1" | "_ascii", [text, ..]) if text.starts_with('\'') && text.is_ascii() => {}
-            ("_utf8mb4" | "_utf8mb3" | "_latin1" | "_ascii" | "_binary", [" ", "X", digits, after @ ..]) => {
-                line += &format!("convert(X{digits} using {})", &first[1..]);
+            ("_utf8mb4" | "_utf8mb3" | "_latin1" | "_ascii" | "_binary", [" ", hex, after @ ..])
+                if hex.starts_with("X'") =>
+            {
+                line += &format!("convert({hex} using {})", &first[1..]);
                 rest = after;
             }
             _ => line += first,

@@ -1,33 +1,10 @@
 //! Finds the words of a generated statement or of a stored program.
 
-/// Splits a text into quoted parts, words and single other characters. Joined, they give the text again.
-pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {
-    let is_of_word = |character: char| character.is_alphanumeric() || matches!(character, '_' | '$');
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        let length = match rest.chars().next()? {
-            '/' if rest.starts_with("/* ") => rest.find("*/").map(|end| end + 2),
-            '-' | '#' if rest.starts_with("-- ") || rest.starts_with('#') => rest.find('\n'),
-            '`' | '\'' | '"' => quoted_length(rest.as_bytes()),
-            first if is_of_word(first) => rest.find(|character| !is_of_word(character)),
-            other => Some(other.len_utf8()),
-        };
-        let piece;
-        (piece, rest) = rest.split_at(length.unwrap_or(rest.len()));
-        Some(piece)
-    })
-}
+use twofold_sql::parse::{self, quoting::Quoting};
 
-fn quoted_length(text: &[u8]) -> Option<usize> {
-    let (quote, mut at) = (text[0], 1);
-    loop {
-        match *text.get(at)? {
-            b'\\' if quote != b'`' => at += 2,
-            byte if byte != quote => at += 1,
-            _ if text.get(at + 1) == Some(&quote) => at += 2,
-            _ => return Some(at + 1),
-        }
-    }
+/// Splits a text into tokens, comments and single spaces. Joined, they give the text again.
+pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {
+    parse::pieces::pieces(text, Quoting::default(), false).map(|piece| &text[piece.range])
 }
 
 /// The position of a phrase that does not begin within quotes or within a word.

@@ -42,6 +42,20 @@ pub(super) enum Adjacent {
     Other,
 }
 
+impl Adjacent {
+    /// For the token that directly follows one of this kind, with this first byte.
+    #[inline]
+    pub fn after(kind: Kind, first: u8) -> Adjacent {
+        match kind {
+            Kind::Sign if first == b'.' => Adjacent::Period,
+            Kind::Word | Kind::Qualified | Kind::QuotedName | Kind::UserVariable | Kind::SystemVariable => {
+                Adjacent::Name
+            }
+            _ => Adjacent::Other,
+        }
+    }
+}
+
 /// Whether the byte can be part of an unquoted name.
 pub(super) fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte >= 0x80 || matches!(byte, b'_' | b'$')
@@ -52,7 +66,7 @@ pub(super) fn starts_line_comment(text: &[u8]) -> bool {
     matches!(text, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', ..=b' ' | 0x7f, ..])
 }
 
-fn count(text: &[u8], is: impl Fn(u8) -> bool) -> usize {
+pub(super) fn count(text: &[u8], is: impl Fn(u8) -> bool) -> usize {
     text.iter().position(|&byte| !is(byte)).unwrap_or(text.len())
 }
 

@@ -44,6 +44,7 @@ pub(crate) mod number;
 mod operand;
 mod parser;
 pub mod partition;
+pub mod pieces;
 pub mod program;
 mod query;
 pub mod quoting;

@@ -3,8 +3,9 @@
 //! Statements are rewritten to the default rules when they arrive. Nothing later depends on these modes, so cached plans and stored
 //! views mean the same in every session.
 
+use twofold_expr::sql_mode::SqlMode;
+
 use super::lexer::{quoted_length, unquote};
-use crate::sql_mode::SqlMode;
 
 /// How a session reads strings and quoted names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,18 +26,26 @@ impl From<SqlMode> for Quoting {
 }
 
 impl Quoting {
+    /// For the `sql_mode` of another server, which can name modes that Twofold lacks.
+    pub fn of_names(sql_mode: &str) -> Quoting {
+        Quoting {
+            ansi_quotes: sql_mode.contains("ANSI_QUOTES"),
+            plain_backslashes: sql_mode.contains("NO_BACKSLASH_ESCAPES"),
+        }
+    }
+
     /// Whether this quote delimits a name instead of a string.
     pub(super) fn quotes_name(self, quote: u8) -> bool {
         quote == b'`' || quote == b'"' && self.ansi_quotes
     }
 
     /// The length of the string or quoted name at the start of `text`; `None` if it is not closed.
-    pub(super) fn length(self, text: &[u8]) -> Option<usize> {
+    pub fn length(self, text: &[u8]) -> Option<usize> {
         if self == Quoting::default() { quoted_length(text) } else { self.copy(text, &mut Vec::new()) }
     }
 
     /// The value of a whole string or quoted name.
-    pub(super) fn value(self, text: &[u8]) -> Vec<u8> {
+    pub fn value(self, text: &[u8]) -> Vec<u8> {
         if self == Quoting::default() {
             return unquote(text);
         }

@@ -1,12 +1,13 @@
 //! A position among the tokens of a text. Tokens are found on demand and take no memory; copying a scanner looks ahead.
 
+use twofold_expr::error::SqlError;
+
 use super::{
     lexer::{self, Adjacent, Kind},
     quoting::Quoting,
     syntax_error,
     text::{TOKENS_MAX, comment},
 };
-use crate::error::SqlError;
 
 /// Bytes of the text that a syntax error quotes.
 const NEAR_MAX: usize = 80;
@@ -63,14 +64,10 @@ impl<'t> Scanner<'t> {
 
     /// Moves to the next token.
     pub fn advance(&mut self) {
-        let mut adjacent = match self.kind {
-            Kind::Sign if self.initial == b'.' => Adjacent::Period,
-            Kind::Word | Kind::Qualified | Kind::QuotedName | Kind::UserVariable | Kind::SystemVariable => {
-                Adjacent::Name
-            }
-            Kind::Excess => return,
-            _ => Adjacent::Other,
-        };
+        if self.kind == Kind::Excess {
+            return;
+        }
+        let mut adjacent = Adjacent::after(self.kind, self.initial);
         (self.passed, self.start) = (self.end, self.end);
         let (kind, length) = loop {
             let rest = &self.text[self.start..];
