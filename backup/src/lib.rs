@@ -8,7 +8,6 @@
 //! | `file`, `manifest`, `segment` | The stored format |
 //! | `location` | Directories and S3 |
 
-mod compat;
 mod control;
 mod create;
 mod error;
@@ -28,8 +27,6 @@ pub mod time;
 mod verify;
 mod writer;
 
-#[expect(deprecated, reason = "a released path")]
-pub use compat::restore;
 pub use control::{Observer, Stop};
 pub use create::create;
 pub use error::Error;

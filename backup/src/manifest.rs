@@ -75,7 +75,6 @@ impl Manifest {
     }
 
     /// Whether reading the backup needs a key.
-    #[doc(hidden)]
     pub fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }

@@ -28,7 +28,6 @@ pub struct Restored {
 ///
 /// # Errors
 /// If a file is damaged, the cluster refuses, or a stop is requested before the last file is loaded.
-#[doc(hidden)]
 pub async fn restore_as(
     host: &impl Host,
     plan: &Plan,

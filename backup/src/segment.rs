@@ -32,7 +32,7 @@ pub struct SegmentId {
 
 impl SegmentId {
     /// The segment that a file belongs to, even if it is unfinished.
-    pub fn of_file(name: &str) -> Option<SegmentId> {
+    pub(crate) fn of_file(name: &str) -> Option<SegmentId> {
         let &[cluster, after, nonce, number, ..] = &fields(name.strip_suffix(".tmp").unwrap_or(name))?[..]
         else {
             return None;
@@ -71,7 +71,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    pub fn from_last_file(file: &Entry) -> Option<Segment> {
+    pub(crate) fn from_last_file(file: &Entry) -> Option<Segment> {
         let [cluster, after, nonce, leading, through, catalog, time] = fields(&file.name)?.try_into().ok()?;
         let segment = Segment {
             id: SegmentId { cluster, after: Epoch(after), nonce },
@@ -83,7 +83,7 @@ impl Segment {
         (segment.last_name() == file.name).then_some(segment)
     }
 
-    pub fn last_name(&self) -> String {
+    pub(crate) fn last_name(&self) -> String {
         format!(
             "{}-{:x}-{:x}-{:x}.zst",
             self.id.stem(self.leading as usize),

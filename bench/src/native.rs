@@ -3,11 +3,9 @@
 use std::{path::PathBuf, thread::available_parallelism, time::Duration};
 
 use clap::{Args, ValueEnum};
-use twofold_apinode::request::{self, Answer, Request};
-use twofold_client::{
-    embed::{self, Thread, Workload},
-    find::Found,
-};
+use twofold_client::embed::{self, Thread, Workload};
+use twofold_client_driver::find::Found;
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     config::Address,
     error::ErrorCode,
@@ -32,11 +30,11 @@ pub enum Durability {
     Disk,
 }
 
-impl From<Durability> for request::Durability {
-    fn from(durability: Durability) -> request::Durability {
+impl From<Durability> for twofold_proto::Durability {
+    fn from(durability: Durability) -> twofold_proto::Durability {
         match durability {
-            Durability::Memory => request::Durability::Memory,
-            Durability::Disk => request::Durability::Disk,
+            Durability::Memory => twofold_proto::Durability::Memory,
+            Durability::Disk => twofold_proto::Durability::Disk,
         }
     }
 }

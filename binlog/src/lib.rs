@@ -1,6 +1,6 @@
 //! MySQL's binary log, in both directions. See `docs/internals/binary-log.md`.
 //!
-//! This crate performs no I/O, and none of its items is a stable interface.
+//! This crate performs no I/O.
 //!
 //! | Module | Responsibility |
 //! |---|---|
@@ -9,7 +9,6 @@
 //! | [`position`] | Positions in a server's log, and sets of GTIDs |
 //! | [`object`] | The names of tables, views and programs |
 //! | [`table`] | A table as both directions see it |
-#![doc(hidden)]
 
 mod bytes;
 mod decimal;

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, fmt, fmt::Write as _};
 use twofold_expr::{
     charset::Charset,
     collator,
-    types::{Computed, Declared, SqlType},
+    declared::{Computed, Declared},
+    types::SqlType,
 };
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
     catalog::TableDef,
     ids::TableId,
@@ -10,7 +11,7 @@ use twofold_proto::{
     schema::{Column, ColumnType, Table},
     value::Value,
 };
-use twofold_sql::{bind::TableName, runner::Tables};
+use twofold_sql::bind::TableName;
 
 use crate::{
     Header, Invalid,

@@ -17,13 +17,10 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 use twofold_grpc::show::aligned;
-use twofold_mgmnode::{
-    config,
-    status::{self, NodeKind},
-};
+use twofold_mgmnode::{config, status};
 use twofold_proto::{
     access::{Right, Scope},
-    config::ClusterConfig,
+    config::{ClusterConfig, NodeKind},
 };
 use twofold_runtime::{
     restricted,

@@ -6,8 +6,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::{task::JoinSet, time::sleep};
 use twofold_grpc::show;
-use twofold_mgmnode::status::{self, NodeKind};
-use twofold_proto::config::{Address, ApiNodeConfig};
+use twofold_mgmnode::status;
+use twofold_proto::config::{Address, ApiNodeConfig, NodeKind};
 use twofold_runtime::{
     Clock,
     scrape::{self, Follower, Threads},

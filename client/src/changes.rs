@@ -22,6 +22,7 @@
 
 use std::{fmt, pin::Pin, sync::Arc};
 
+use twofold_client_driver::handle::Handle;
 use twofold_proto::error;
 use twofold_stream::subscription;
 pub use twofold_stream::subscription::{
@@ -29,7 +30,7 @@ pub use twofold_stream::subscription::{
     StreamTable,
 };
 
-use crate::{Cluster, Error, handle::Handle};
+use crate::{Cluster, Error};
 
 type Reader = Box<subscription::Subscription<Handle>>;
 /// Owns the reader, so that a read outlives a cancelled call of [`Subscription::next`].

@@ -14,11 +14,21 @@ use tokio::{
     task::spawn_local,
     time::{sleep, timeout},
 };
+use twofold_client_driver::{
+    admission::PLACES,
+    assemble::{self, Assembled, Shape},
+    connect::{ClientOwner, Connect, Message, connect, connect_evaluating},
+    find::Found,
+    handle::{Handle, SharedTables},
+    truncation::redirect,
+    whole_rows::Keys,
+};
 use twofold_cluster_client::{
     client::{Bounds, Client, DEFAULT_DEADLINE, Evaluator},
-    request::{Answer, Durability, Isolation, Locking, Options, Request, Results, Scope},
+    request::{Answer, Isolation, Locking, Options, Request, Results, Scope},
 };
 use twofold_proto::{
+    Durability,
     access::{Grant, Right},
     error::ErrorCode,
     format::ClusterVersion,
@@ -31,19 +41,12 @@ use twofold_proto::{
 use twofold_runtime::{Credentials, Directory, Driver, Mailbox, Metrics, thread};
 
 use crate::{
-    admission::PLACES,
-    assemble::{self, Assembled, Shape},
-    connect::{ClientOwner, Connect, Message, connect, connect_evaluating},
     error::{Error, Token},
-    find::Found,
-    handle::{Handle, SharedTables},
     operation::{NewTable, Operation, Table},
     row::{Outcome, SharedColumns},
     scan::Scan,
     snapshot::Snapshot,
     transaction::{Commit, Transaction},
-    truncation::redirect,
-    whole_rows::Keys,
 };
 
 /// Between two attempts at a transaction.
@@ -347,6 +350,7 @@ impl Cluster {
     }
 
     /// A cluster whose requests come out at the other end of this handle, for whoever made it to answer: simulations and tests.
+    #[doc(hidden)]
     pub fn by_hand(handle: Handle, in_flight: usize) -> Cluster {
         let tables = handle.tables().clone();
         let threads = vec![Thread { handle, mailbox: Mailbox::new(), ended: Mutex::new(None) }];
@@ -400,6 +404,7 @@ impl Cluster {
     }
 
     /// The values of SQL's SET GLOBAL. A restricted client sees only the durability and the time zone.
+    #[doc(hidden)]
     pub fn globals(&self) -> Arc<twofold_proto::globals::Globals> {
         self.shared.tables.newest().definitions().globals.clone()
     }
@@ -703,6 +708,12 @@ impl Cluster {
         self.shared.threads[0].handle.cluster_version()
     }
 
+    /// The [`Host`] for backups, restores and replication. It works while this cluster is open.
+    #[doc(hidden)]
+    pub fn stream_host(&self) -> Handle {
+        self.handle().clone()
+    }
+
     /// The way to one of the threads, each in turn.
     pub(crate) fn handle(&self) -> &Handle {
         if let Some(handle) = &self.snapshot {
@@ -728,7 +739,10 @@ impl Cluster {
 }
 
 /// Lets data nodes refuse a write if `tables` lacks the change that gave its table's name to another one.
-pub(crate) fn name_check(handle: &Handle, tables: &crate::handle::Tables) -> Option<NameCheck> {
+pub(crate) fn name_check(
+    handle: &Handle,
+    tables: &twofold_cluster_client::tables::Tables,
+) -> Option<NameCheck> {
     (handle.cluster_version() >= ClusterVersion::V23).then_some(NameCheck { catalog: tables.version.number })
 }
 

@@ -15,13 +15,17 @@ use std::{
     time::Duration,
 };
 
+pub use twofold_client_driver::find::Found;
+use twofold_client_driver::find::setup;
 use twofold_cluster_client::{
     client::{self, Client},
-    request::{Answer, Durability, Failure, Request},
+    request::{Answer, Request},
 };
 use twofold_proto::{
+    Durability,
     config::ClusterConfig,
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::{Endpoint, NodeId, WorkerId},
     links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
@@ -30,8 +34,6 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::{Directory, Driver, Mailbox, Metrics, Owner};
-
-use crate::find::{Found, setup};
 
 /// What a program does in a thread.
 pub trait Workload {

@@ -2,14 +2,13 @@
 
 use std::{fmt, sync::Arc};
 
-use twofold_cluster_client::request::{Failure, TransactionToken};
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     error::{self, ErrorClass, ErrorCode},
+    failure::{Failure, TransactionToken},
     message::TransactionState,
     schema::Schema,
 };
-
-use crate::handle::Handle;
 
 /// Names a transaction whose outcome may be asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -78,7 +77,7 @@ impl Error {
         self.0.timestamp
     }
 
-    /// See [`Tables::explain`](crate::handle::Tables::explain).
+    /// See [`Tables::explain`](twofold_cluster_client::tables::Tables::explain).
     pub(crate) fn explained<'s>(
         self,
         handle: &Handle,

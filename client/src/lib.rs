@@ -49,48 +49,25 @@
 //!   slows down and does not fail. A [scan](Cluster::scan) fetches no more than is read.
 //! - **Cancellation**: a [`Transaction`] that is dropped, in a statement too, ends and lets go of its locks. A call whose future
 //!   is dropped may have been done.
-//!
-//! # Below that
-//!
-//! API nodes and benchmarks use parts that are close to the machine: [`handle`] and [`connect`](mod@connect) for encoded requests,
-//! [`assemble`] for their encoding, [`embed`] for a workload that lives in the client's own thread. They change as the project
-//! does.
 
 // The derive macro names this crate.
 #[cfg(test)]
 extern crate self as twofold_client;
 
-pub mod admission;
-pub mod assemble;
 pub mod changes;
-mod clock;
 mod cluster;
-pub mod connect;
-#[doc(hidden)]
-pub mod draft;
 pub mod embed;
 mod error;
-pub mod find;
-pub mod handle;
-mod hashing;
-mod held;
 mod operation;
-pub mod query;
 #[doc(hidden)]
 pub mod record;
 mod row;
-pub mod scan;
+mod scan;
 mod snapshot;
-mod stream_host;
-mod submitter;
-mod tables;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod truncation;
 mod typed;
-#[doc(hidden)]
-pub mod whole_rows;
 
 pub use cluster::{Builder, Cluster, TransactionOutcome};
 pub use error::{Error, Token};
@@ -101,14 +78,20 @@ pub use scan::{Rows, Scan};
 pub use snapshot::Snapshot;
 pub use transaction::{Commit, Savepoint, Transaction};
 pub use twofold_client_derive::Record;
-pub use twofold_cluster_client::request::{Durability, Isolation};
+pub use twofold_cluster_client::request::Isolation;
 pub use twofold_proto::{
+    Durability,
     disk_table::Storage,
     error::{ErrorClass, ErrorCode},
     filter::Comparison,
     ids::{Epoch, Version},
-    schema::{self, Column, ColumnType},
+    schema::{Column, ColumnType},
     time::ClusterTime,
     value::{Value, ValueRef},
 };
 pub use typed::TypedTable;
+
+/// The definition of a table, as [`Table::definition`] returns it.
+pub mod schema {
+    pub use twofold_proto::schema::{Column, ColumnType, Index, IndexState, Table};
+}

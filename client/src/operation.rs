@@ -6,6 +6,10 @@ use std::{
 };
 
 use smallvec::SmallVec;
+use twofold_client_driver::{
+    assemble::{self, Assembly, NewIndex, column, compare},
+    draft::Draft,
+};
 use twofold_proto::{
     Durability,
     disk_table::Storage,
@@ -19,10 +23,6 @@ use twofold_proto::{
     value::{Value, ValueRef},
 };
 
-use crate::{
-    assemble::{self, Assembly, NewIndex, column, compare},
-    draft::Draft,
-};
 use OperationKind::{Delete, Insert, Read, Update, Write};
 
 /// A table, as it was when [`Cluster::table`](crate::Cluster::table) was asked for it. It stays valid when the table is

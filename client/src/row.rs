@@ -6,18 +6,18 @@ use std::{
 };
 
 use smallvec::SmallVec;
+use twofold_client_driver::{assemble::Shape, whole_rows::visit_columns};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Version,
-    operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
+    operation::OperationKind,
+    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
     value::{Value, ValueRef},
     wire::Reader,
 };
-
-use crate::{assemble::Shape, whole_rows::visit_columns};
 
 /// The columns of a row that were asked for, in that order.
 ///

@@ -7,11 +7,14 @@ use tokio::{
     task::yield_now,
     time::timeout,
 };
-use twofold_cluster_client::request::{
-    Answer, End, Failure, Operations, Request, Results, Statement, TransactionToken,
+use twofold_client_driver::handle::{HandedOut, Handle, Reply, SharedTables, Submission};
+use twofold_cluster_client::{
+    request::{Answer, End, Operations, Request, Results, Statement},
+    tables::Tables,
 };
 use twofold_proto::{
     error,
+    failure::{Failure, TransactionToken},
     ids::TableId,
     message::{Catalog, TransactionState},
     operation::OperationRef,
@@ -21,9 +24,7 @@ use twofold_proto::{
 
 use crate::{
     Cluster, Column, ColumnType, Comparison, Condition, Epoch, Error, ErrorClass, ErrorCode, Isolation, Lock,
-    NewTable, Operation, Table, Value, ValueRef,
-    handle::{HandedOut, Handle, Reply, SharedTables, Submission, Tables},
-    schema,
+    NewTable, Operation, Table, Value, ValueRef, schema,
 };
 
 const PARTITIONS: u16 = 3;

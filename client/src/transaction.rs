@@ -1,22 +1,25 @@
 //! Transactions of several statements.
 
-use twofold_cluster_client::request::{Answer, Begin, End, Failure, Isolation, Request, Statement};
+use twofold_client_driver::{
+    assemble::{Assembled, Shape},
+    handle::{self, Handle},
+    truncation::{is_stale, redirect},
+    whole_rows::Keys,
+};
+use twofold_cluster_client::request::{Answer, Begin, End, Isolation, Request, Statement};
 use twofold_proto::{
     error::{self, ErrorCode},
+    failure::Failure,
     ids::Epoch,
     message::TransactionState,
 };
 
 use crate::{
-    assemble::{Assembled, Shape},
     cluster::{Cluster, assembled, each},
     error::{Error, Token},
-    handle::{self, Handle},
     operation::Operation,
     row::Outcome,
     scan::Scan,
-    truncation::{is_stale, redirect},
-    whole_rows::Keys,
 };
 
 /// A commit.

@@ -118,7 +118,6 @@ pub enum Word {
 }
 
 /// What a worker tells its node beyond a [`Word`], which is a released type.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub enum Signal {
     /// Replaces [`Word::Usage`].

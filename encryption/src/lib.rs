@@ -1,7 +1,4 @@
 //! Encrypts backups and the credentials of replication links in the [age](https://age-encryption.org/v1) format.
-//!
-//! This crate is internal.
-#![doc(hidden)]
 
 use std::{
     fmt,

@@ -1,7 +1,7 @@
 //! Aggregates.
 
 /// The length of the longest binary string that MySQL accepts in BIT_AND, BIT_OR and BIT_XOR.
-pub const BIT_AGGREGATE_BYTES_MAX: u32 = 511;
+pub(crate) const BIT_AGGREGATE_BYTES_MAX: u32 = 511;
 
 /// What an aggregate makes of the values of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

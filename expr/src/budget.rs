@@ -170,7 +170,6 @@ impl Kept {
     }
 
     /// A part that counts towards the allowance, but not towards the statement's limit.
-    #[doc(hidden)]
     pub fn beyond_limit(&self) -> Kept {
         Kept { budget: Rc::new(Budget::new(self.budget.allowance.clone(), usize::MAX)), bytes: 0 }
     }

@@ -169,13 +169,11 @@ impl From<Collation> for Encoding {
 
 impl Encoding {
     /// How literals compare with each other.
-    #[doc(hidden)]
     pub fn collator(&self) -> Collator {
         collator::by_id(self.id, self.collation)
     }
 
     /// That of a collation.
-    #[doc(hidden)]
     pub fn of(collator: Collator) -> Encoding {
         Encoding::find(|name, _| name == collator::name(collator)).unwrap_or_default()
     }

@@ -53,7 +53,7 @@ pub fn read_batch(reader: &mut Reader<'_>) -> Result<Batch, Malformed> {
 
 /// Appends a value.
 #[inline]
-pub fn put_datum(value: &Datum, out: &mut Vec<u8>) {
+pub(crate) fn put_datum(value: &Datum, out: &mut Vec<u8>) {
     let mut signed = |tag: u8, value: i64| {
         out.push(tag);
         put_signed(value, out);
@@ -106,7 +106,7 @@ pub fn put_datum(value: &Datum, out: &mut Vec<u8>) {
 /// # Errors
 /// If the bytes are no value.
 #[inline]
-pub fn read_datum(reader: &mut Reader<'_>) -> Result<Datum, Malformed> {
+pub(crate) fn read_datum(reader: &mut Reader<'_>) -> Result<Datum, Malformed> {
     let decimal = |digits: i128, scale: u8| match scale {
         ..=SCALE_MAX => Ok(Datum::Decimal(Decimal { digits, scale })),
         _ => Err(Malformed("value: scale")),

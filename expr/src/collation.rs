@@ -73,7 +73,6 @@ pub fn charset_by_name(name: &str) -> Result<ColumnCharset, SqlError> {
 ///
 /// # Errors
 /// 1366, which quotes the first offending bytes.
-#[doc(hidden)]
 pub fn check_characters(text: &str, column: &ColumnDef, row: usize) -> Result<(), SqlError> {
     const QUOTED_BYTES: usize = 6;
     let Some(start) = column.collator.base().first_unsupported(text.as_bytes()) else { return Ok(()) };

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::{temporal, temporal_input::Fields};
 
 /// The names of the months.
-pub const MONTHS: [&str; 12] = [
+pub(crate) const MONTHS: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -20,11 +20,11 @@ pub const MONTHS: [&str; 12] = [
     "December",
 ];
 /// The names of the days, from Monday.
-pub const WEEKDAYS: [&str; 7] =
+pub(crate) const WEEKDAYS: [&str; 7] =
     ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 
 /// The first day of a year's week 1, counted from 1970, in one of the modes of WEEK.
-pub fn first_week(year: i64, mode: u8) -> i64 {
+pub(crate) fn first_week(year: i64, mode: u8) -> i64 {
     let before = year - 1;
     let january =
         before * 365 + before.div_euclid(4) - before.div_euclid(100) + before.div_euclid(400) - 719_162;

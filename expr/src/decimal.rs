@@ -4,7 +4,7 @@ use std::{cmp::Ordering, fmt};
 
 use twofold_proto::value::{wide_bytes, wide_number};
 
-use super::wide::{Rounding, Wide};
+use super::wide::Wide;
 
 /// Digits that a number may have: those that 128 bits hold.
 pub const DIGITS_MAX: u8 = 38;
@@ -120,24 +120,14 @@ impl Decimal {
     }
 
     /// The product.
-    pub fn multiply(self, other: Decimal) -> Option<Decimal> {
+    pub(crate) fn multiply(self, other: Decimal) -> Option<Decimal> {
         let product =
             Decimal { digits: self.digits.checked_mul(other.digits)?, scale: self.scale + other.scale };
         product.rescale(product.scale.min(SCALE_MAX))
     }
 
-    /// The quotient, with more digits than it is shown with ([`quotient_scale`]): those that MySQL computes, which keeps nine in
-    /// a word. `None` if it has too many. The divisor is not 0.
-    pub fn divide(self, other: Decimal) -> Option<Decimal> {
-        let shortened = || {
-            let quotient = Wide::from(self).divide(&other.into())?;
-            quotient.round(quotient_scale(self.scale).into(), Rounding::Nearest).narrow()
-        };
-        self.full_quotient(other).or_else(shortened)
-    }
-
     /// The quotient with every digit that MySQL computes; `None` if they do not fit, or if the divisor is 0.
-    pub fn full_quotient(self, other: Decimal) -> Option<Decimal> {
+    pub(crate) fn full_quotient(self, other: Decimal) -> Option<Decimal> {
         let scale = computed_quotient_scale(self.scale.into(), other.scale.into());
         let scale = u8::try_from(scale).ok().filter(|scale| *scale <= SCALE_MAX)?;
         let shifted = self.digits.checked_mul(power(scale + other.scale - self.scale)?)?;
@@ -151,7 +141,7 @@ impl Decimal {
     }
 
     /// The same with the other sign.
-    pub fn negate(self) -> Option<Decimal> {
+    pub(crate) fn negate(self) -> Option<Decimal> {
         Some(Decimal { digits: self.digits.checked_neg()?, scale: self.scale })
     }
 
@@ -194,7 +184,7 @@ impl Decimal {
 }
 
 /// Digits behind the point of a quotient.
-pub fn quotient_scale(dividend: u8) -> u8 {
+pub(crate) fn quotient_scale(dividend: u8) -> u8 {
     (dividend + DIVISION_DIGITS).min(SCALE_MAX)
 }
 
@@ -238,8 +228,8 @@ mod tests {
         let show = |value: Option<Decimal>| value.map(|value| value.to_string()).unwrap_or_default();
         assert_eq!(show(decimal("1.5").plus(decimal("-0.25"))), "1.25");
         assert_eq!(show(decimal("1.50").multiply(decimal("-2.5"))), "-3.750");
-        assert_eq!(show(decimal("2").divide(decimal("3"))), "0.666666666");
-        assert_eq!(show(decimal("-1.00").divide(decimal("8"))), "-0.125000000");
+        assert_eq!(show(decimal("2").full_quotient(decimal("3"))), "0.666666666");
+        assert_eq!(show(decimal("-1.00").full_quotient(decimal("8"))), "-0.125000000");
         assert_eq!(show(decimal("-7.5").remainder(decimal("2"))), "-1.5");
         assert_eq!(
             [decimal("2.5").rounded(), decimal("-2.5").rounded(), decimal("-2.4").rounded()],
@@ -279,7 +269,7 @@ mod tests {
             let (a, b) = (Decimal { digits: a, scale: s }, Decimal { digits: b, scale: t });
             let _ = (a.plus(b), a.multiply(b), a.compare(b), a.rescale(t), a.truncate(t), a.whole());
             if b.digits != 0 {
-                let _ = (a.divide(b), a.remainder(b));
+                let _ = (a.full_quotient(b), a.remainder(b));
             }
         }
     }

@@ -49,7 +49,6 @@ pub enum Computed {
 
 impl Computed {
     /// The role of a column's [expression](ColumnDef::expression).
-    #[doc(hidden)]
     pub fn of(column: &ColumnDef) -> Option<Computed> {
         match &column.generated {
             Some(generated) => Some(if generated.is_stored { Computed::Stored } else { Computed::Virtual }),
@@ -71,7 +70,6 @@ pub struct NumberFormat {
 
 impl NumberFormat {
     /// That of a declared type.
-    #[doc(hidden)]
     pub fn of(declared: &DeclaredType) -> NumberFormat {
         let (NumberFlags { unsigned, zerofill }, digits) = match *declared {
             DeclaredType::Integer { zerofill: Some(width), .. } => {
@@ -116,7 +114,6 @@ impl Declared {
     }
 
     /// The declaration of any column, also of one that another frontend has created.
-    #[doc(hidden)]
     pub fn of(column: &ColumnDef) -> Declared {
         let is_sql = column.declared_type.is_sql();
         Declared {
@@ -132,7 +129,6 @@ impl Declared {
     }
 
     /// Its type in the catalog. An ENUM or SET has these members.
-    #[doc(hidden)]
     pub fn declared_type(self, members: Vec<String>) -> DeclaredType {
         use DeclaredType as To;
         let NumberFormat { unsigned, zerofill, digits } = self.format;
@@ -189,14 +185,12 @@ fn when(condition: bool, text: &str) -> &str {
 
 impl SqlType {
     /// The type of a column's values.
-    #[doc(hidden)]
     pub fn of(column: &ColumnDef) -> SqlType {
         SqlType::of_declared(&column.declared_type).unwrap_or_else(|| SqlType::of_native(column.column_type))
     }
 
     /// `None` for a type that SQL has not declared.
-    #[doc(hidden)]
-    pub fn of_declared(declared: &DeclaredType) -> Option<SqlType> {
+    pub(crate) fn of_declared(declared: &DeclaredType) -> Option<SqlType> {
         use DeclaredType as From;
         Some(match *declared {
             From::Native | From::Unknown(_) => return None,
@@ -226,7 +220,6 @@ impl SqlType {
     }
 
     /// A NOT NULL column of this type, without further attributes.
-    #[doc(hidden)]
     pub fn column(self, name: impl Into<String>) -> ColumnDef {
         ColumnDef {
             declared_type: Declared::new(self).declared_type(Vec::new()),
@@ -244,7 +237,6 @@ pub fn effective_type(column: &ColumnDef) -> Cow<'_, DeclaredType> {
 }
 
 /// The type of a column as SHOW CREATE TABLE writes it.
-#[doc(hidden)]
 pub fn type_text(column: &ColumnDef) -> String {
     effective_type(column).to_string()
 }

@@ -5,11 +5,7 @@ use twofold_proto::{
     value::{Value, ValueRef},
 };
 
-use crate::{
-    temporal,
-    time_zone::TimeZone,
-    types::{Declared, SqlType},
-};
+use crate::{declared::Declared, temporal, time_zone::TimeZone, types::SqlType};
 
 /// The source of a column's value in a new row that omits it.
 #[derive(Clone, PartialEq, Debug)]

@@ -549,7 +549,6 @@ codes! {
     /// The text is not valid JSON.
     INVALID_JSON = 3140, "22032";
     /// A JSON value is used as a number, a date or a time, but is none.
-    #[doc(hidden)]
     JSON_CAST = 3156, "22018";
     /// The value of `time_zone` is not a known zone or a valid offset.
     UNKNOWN_TIME_ZONE = 1298, "HY000";
@@ -880,7 +879,6 @@ impl SqlError {
 
     /// Error 1213. Its message ends with MySQL's whatever the cause, because tools and frameworks decide by that text whether
     /// to retry.
-    #[doc(hidden)]
     pub fn rolled_back(cause: impl fmt::Display) -> SqlError {
         let text = format!("{cause} (Deadlock found when trying to get lock; try restarting transaction)");
         SqlError::new(codes::DEADLOCK, text)

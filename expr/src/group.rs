@@ -1,7 +1,6 @@
 //! Hash aggregation. Workers build partial groups, and the API node merges them or aggregates rows itself.
 
 mod accumulator;
-#[doc(hidden)]
 pub mod aggregate;
 mod concat;
 mod state;
@@ -14,7 +13,6 @@ use std::{
     ops::{Deref, Range},
 };
 
-#[doc(hidden)]
 pub use self::accumulator::RunningAggregate;
 use self::state::States;
 use crate::{
@@ -33,7 +31,6 @@ const RECENT: usize = 256;
 ///
 /// [`aggregate::Aggregate::distinct`] is not applied here: the caller removes duplicates and calls [`GroupTable::add_to`].
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct GroupTable<G> {
     grouping: G,
     /// The folded keys.
@@ -83,7 +80,6 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
 
     /// Like [`GroupTable::new`], if the last aggregate is the MIN of a unique column. A group then shows the key values of the row that has
     /// the minimum, in whatever order its rows and partial rows arrive.
-    #[doc(hidden)]
     pub fn ranked(grouping: G) -> GroupTable<G> {
         GroupTable { is_ranked: true, ..GroupTable::new(grouping) }
     }

@@ -27,7 +27,7 @@ pub fn hash(values: &[Datum]) -> u64 {
 
 /// [`hash`] for values that are not adjacent.
 #[inline]
-pub fn hash_each<'v>(values: impl IntoIterator<Item = &'v Datum>) -> u64 {
+pub(crate) fn hash_each<'v>(values: impl IntoIterator<Item = &'v Datum>) -> u64 {
     let mut state = 0;
     for value in values {
         state = mix(state ^ if let Datum::Int(value) = value { *value as u64 } else { word(value) });
@@ -110,7 +110,7 @@ pub fn equal(a: &[Datum], b: &[Datum]) -> bool {
 
 /// Whether two values are equal as parts of keys.
 #[inline(always)]
-pub fn equal_values(a: &Datum, b: &Datum) -> bool {
+pub(crate) fn equal_values(a: &Datum, b: &Datum) -> bool {
     match (a, b) {
         (Datum::Int(a), Datum::Int(b)) => a == b,
         (Datum::Text(a), Datum::Text(b)) => equal_bytes(a.as_bytes(), b.as_bytes()),
@@ -234,7 +234,6 @@ impl KeyTable {
 }
 
 /// The value to sort or group by. A quotient carries more digits than it shows, and those must not tell rows apart.
-#[doc(hidden)]
 pub fn rounded_to_scale(expr: Expr, parameters: &[Datum]) -> Expr {
     let sql_type = expr.sql_type(parameters);
     let SqlType::Decimal { scale, .. } = sql_type else { return expr };
@@ -246,7 +245,6 @@ pub fn rounded_to_scale(expr: Expr, parameters: &[Datum]) -> Expr {
 }
 
 /// How the values of a column are compared for grouping and DISTINCT.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fold {
     /// As they are.

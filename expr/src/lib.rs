@@ -8,12 +8,10 @@ pub mod budget;
 pub mod charset;
 pub mod codec;
 pub mod collation;
-#[doc(hidden)]
 pub mod collator;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;
-#[doc(hidden)]
 pub mod defaults;
 pub mod domain;
 pub mod error;
@@ -23,10 +21,8 @@ pub mod interval;
 pub mod key;
 pub mod kind;
 pub mod program;
-#[doc(hidden)]
 pub mod search;
 pub mod sort;
-#[doc(hidden)]
 pub mod spatial;
 pub mod sql_mode;
 pub mod temporal;

@@ -77,7 +77,6 @@ pub fn split(at: i64) -> (i32, i64) {
 }
 
 /// Rounded down to so many digits of a second.
-#[doc(hidden)]
 pub fn truncate(at: i64, digits: u8) -> i64 {
     at - at.rem_euclid(10i64.pow(6 - u32::from(digits.min(6))))
 }
@@ -89,14 +88,13 @@ pub fn round(at: i64, digits: u8) -> i64 {
 }
 
 /// `2024-02-29`.
-pub fn date_text(days: i32) -> String {
+pub(crate) fn date_text(days: i32) -> String {
     let mut text = Vec::with_capacity(10);
     put_date(days, &mut text);
     String::from_utf8(text).expect("a date is ASCII")
 }
 
-/// Appends [`date_text`].
-#[doc(hidden)]
+/// Appends `date_text`.
 pub fn put_date(days: i32, out: &mut Vec<u8>) {
     let (year, month, day) = civil(days);
     match year {
@@ -108,7 +106,6 @@ pub fn put_date(days: i32, out: &mut Vec<u8>) {
 }
 
 /// Appends [`date_time_text`].
-#[doc(hidden)]
 pub fn put_date_time(at: i64, digits: u8, out: &mut Vec<u8>) {
     let (days, micros) = split(at);
     let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
@@ -147,7 +144,7 @@ pub fn parse(text: &str) -> Option<(i64, bool)> {
 }
 
 /// Rounds a TIME to `digits` fractional digits; ties go away from zero.
-pub fn round_span(span: i64, digits: u8) -> i64 {
+pub(crate) fn round_span(span: i64, digits: u8) -> i64 {
     round(span.saturating_abs(), digits) * span.signum()
 }
 
@@ -155,7 +152,7 @@ pub fn round_span(span: i64, digits: u8) -> i64 {
 pub const SPAN_MAX: i64 = (838 * 3600 + 59 * 60 + 59) * 1_000_000;
 
 /// `-26:03:00`, with so many digits of a second.
-pub fn span_text(span: i64, digits: u8) -> String {
+pub(crate) fn span_text(span: i64, digits: u8) -> String {
     let (sign, span) = (if span < 0 { "-" } else { "" }, span.unsigned_abs());
     let seconds = span / 1_000_000;
     let mut text = format!("{sign}{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);

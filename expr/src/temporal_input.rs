@@ -72,7 +72,7 @@ impl Fields {
     }
 
     /// Like [`Fields::instant`], but also for the zero date.
-    pub fn instant_or_zero(self) -> Option<i64> {
+    pub(crate) fn instant_or_zero(self) -> Option<i64> {
         match self.is_zero() {
             true => Some(temporal::ZERO + self.micros.clamp(0, temporal::DAY - 1)),
             false => self.instant(),
@@ -90,7 +90,7 @@ impl Fields {
     }
 
     /// Whether the month does not have this day, as in February 30.
-    pub fn is_beyond_month(self) -> bool {
+    pub(crate) fn is_beyond_month(self) -> bool {
         !self.is_partial() && Fields { micros: 0, ..self }.instant().is_none()
     }
 }
@@ -141,7 +141,7 @@ fn integer(digits: &[u8]) -> i64 {
 }
 
 /// The year from 1970 to 2069 that ends with these digits.
-pub fn two_digit_year(year: i64) -> i64 {
+pub(crate) fn two_digit_year(year: i64) -> i64 {
     if year < 70 { 2000 + year } else { 1900 + year }
 }
 
@@ -204,7 +204,7 @@ fn time_of_day(date: Read<Fields>) -> Option<Read<i64>> {
 }
 
 /// Whether a string that is read as a TIME has the form of a date with a time of day.
-pub fn has_date_and_time(text: &[u8]) -> bool {
+pub(crate) fn has_date_and_time(text: &[u8]) -> bool {
     let text = text.trim_ascii();
     let mut cursor = Cursor(text);
     let digits = cursor.digits().len();
@@ -215,7 +215,7 @@ pub fn has_date_and_time(text: &[u8]) -> bool {
 }
 
 /// Reads `12:30`, `-1 2:03:04.5` (with days), `123004` or the time of a DATETIME, as microseconds.
-pub fn time_from_text(text: &[u8]) -> Option<Read<i64>> {
+pub(crate) fn time_from_text(text: &[u8]) -> Option<Read<i64>> {
     if has_date_and_time(text) {
         return time_of_day(date_from_text(text)?);
     }
@@ -245,7 +245,7 @@ pub fn time_from_text(text: &[u8]) -> Option<Read<i64>> {
 }
 
 /// Reads hhmmss, or the time of a number that is a DATETIME. `micros` is the number's fraction.
-pub fn time_from_number(number: i128, micros: i64) -> Option<Read<i64>> {
+pub(crate) fn time_from_number(number: i128, micros: i64) -> Option<Read<i64>> {
     if number >= 10_000_000_000 {
         return time_of_day(date_from_number(number, micros).filter(|date| !date.value.is_partial())?);
     }

@@ -160,7 +160,6 @@ impl PartialEq for TimeZone {
 impl Eq for TimeZone {}
 
 /// The names of all time zones, in order.
-#[doc(hidden)]
 pub fn names() -> Vec<String> {
     let mut names: Vec<String> = jiff::tz::db().available().map(|name| name.as_str().to_owned()).collect();
     names.sort_unstable();

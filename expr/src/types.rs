@@ -5,9 +5,6 @@ use std::fmt;
 use twofold_proto::{limits::ROW_BYTES_MAX, schema::ColumnType};
 
 use super::{decimal, kind::Kind, wide};
-#[doc(hidden)]
-pub use crate::declared::type_text;
-pub use crate::declared::{Computed, Declared, NumberFormat};
 
 /// Digits of a DECIMAL column that is stored as a 64-bit integer. A wider one is stored as [`decimal::Decimal::to_bytes`] or
 /// [`wide::Wide::to_bytes`].

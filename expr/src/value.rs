@@ -79,7 +79,7 @@ impl Datum {
     }
 
     /// The value of an exact number of any size, or of a date or time as a number.
-    pub fn to_wide(&self) -> Option<Wide> {
+    pub(crate) fn to_wide(&self) -> Option<Wide> {
         match self {
             Datum::Wide(value) => Some((**value).clone()),
             other => other.to_decimal().map(Wide::from),
@@ -230,7 +230,7 @@ impl Datum {
 
     /// The exact number of a whole or exact one, or of a time.
     #[inline]
-    pub fn to_decimal(&self) -> Option<Decimal> {
+    pub(crate) fn to_decimal(&self) -> Option<Decimal> {
         match self {
             Datum::Int(value) => Some(Decimal::integer((*value).into())),
             Datum::UInt(value) => Some(Decimal::integer((*value).into())),
@@ -323,7 +323,6 @@ impl Datum {
     }
 
     /// The sort key of a text, or a copy of any other value.
-    #[doc(hidden)]
     pub fn folded_by(&self, collation: Collator) -> Datum {
         match self {
             Datum::Text(text) | Datum::Json(text, _) if !collation.is_binary() => {
@@ -393,7 +392,7 @@ pub fn double_text(value: f64) -> String {
 }
 
 /// The text of a DOUBLE for a column of `length` characters: rounded if that makes it fit, otherwise in full.
-pub fn double_text_within(value: f64, length: usize) -> String {
+pub(crate) fn double_text_within(value: f64, length: usize) -> String {
     let full = double_text(value);
     if full.len() <= length {
         return full;
@@ -408,7 +407,7 @@ pub fn double_text_within(value: f64, length: usize) -> String {
 }
 
 /// As MySQL prints a FLOAT: six digits.
-pub fn float_text(value: f32) -> String {
+pub(crate) fn float_text(value: f32) -> String {
     digits_text(&format!("{value:.5e}"))
 }
 

@@ -73,7 +73,7 @@ impl Wide {
     }
 
     /// The shortest decimal that converts back to `value`; `None` if it is too large.
-    pub fn from_f64(value: f64) -> Option<Wide> {
+    pub(crate) fn from_f64(value: f64) -> Option<Wide> {
         Wide::parse(&format!("{value:e}"))
     }
 
@@ -179,7 +179,7 @@ impl Wide {
 
     /// The same number with the opposite sign.
     #[must_use]
-    pub fn negate(self) -> Wide {
+    pub(crate) fn negate(self) -> Wide {
         Wide { digits: -self.digits, scale: self.scale }
     }
 
@@ -190,12 +190,12 @@ impl Wide {
     }
 
     /// The product; `None` on overflow.
-    pub fn multiply(&self, other: &Wide) -> Option<Wide> {
+    pub(crate) fn multiply(&self, other: &Wide) -> Option<Wide> {
         Wide { digits: &self.digits * &other.digits, scale: self.scale + other.scale }.bounded()
     }
 
     /// The truncated quotient; `None` on overflow or if `other` is zero.
-    pub fn divide(&self, other: &Wide) -> Option<Wide> {
+    pub(crate) fn divide(&self, other: &Wide) -> Option<Wide> {
         let scale = decimal::computed_quotient_scale(self.scale, other.scale);
         let shifted = &self.digits * power(scale + other.scale - self.scale);
         Wide { digits: shifted.checked_div(&other.digits)?, scale }.bounded()
@@ -254,7 +254,7 @@ mod tests {
             let (x, y) = (Wide::from(a), Wide::from(b));
             let rounded = Some(x.round(t.into(), Rounding::Nearest));
             let wide = [x.plus(&y), x.multiply(&y), x.divide(&y), x.remainder(&y), rounded];
-            let compact = [a.plus(b), a.multiply(b), a.divide(b), a.remainder(b), a.rescale(t)];
+            let compact = [a.plus(b), a.multiply(b), a.full_quotient(b), a.remainder(b), a.rescale(t)];
             for (wide, compact) in wide.into_iter().zip(compact) {
                 if let Some(compact) = compact {
                     prop_assert_eq!(wide.unwrap().to_string(), compact.to_string());

@@ -63,7 +63,6 @@ fn value_bytes(name: &str, mut encoded: &[u8], depth: usize) -> Result<usize, De
 ///
 /// # Errors
 /// If it is malformed, or a request with too many fields.
-#[doc(hidden)]
 pub fn decode<U: Name + Default>(encoded: prost::bytes::Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
     if encoded.len() > MESSAGE_BYTES_MAX && U::NAME.ends_with("Request") {

@@ -1,7 +1,6 @@
 //! The gRPC interfaces, compiled from the `.proto` files in `proto/grpc`.
 
 pub mod codec;
-#[doc(hidden)]
 pub mod conditions;
 pub mod replication;
 pub mod show;

@@ -36,7 +36,6 @@ pub fn json(status: &TopologyStatus) -> Value {
 }
 
 /// The load of the node groups, as `twofold group load --json` prints it.
-#[doc(hidden)]
 pub fn load_json(load: &crate::management::LoadStatus) -> Value {
     let groups = load.groups.iter().map(|group| {
         json!({ "id": group.id, "data_memory": group.data_memory, "rate": group.rate, "zones": group.zones })

@@ -19,7 +19,7 @@ use twofold_proto::{
 use crate::{membership::Membership, separation, topology::steps};
 
 /// How long the first view waits for all data nodes. After it, one of each group is enough.
-pub const FORMING_GRACE: Duration = Duration::from_secs(15);
+pub(crate) const FORMING_GRACE: Duration = Duration::from_secs(15);
 
 /// What was heard of one life of a data node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,7 +58,7 @@ pub struct Facts {
 /// that all who are left hear each other, for then a group would have no `up` member, the separated stay. Then come
 /// promotions, departures and joins; and if nothing else is to change, another duration of leases. A view without members says that all of a group have ended and the cluster
 /// restarts.
-pub fn next_view(config: &ClusterConfig, membership: &Membership, facts: &Facts) -> Option<View> {
+pub(crate) fn next_view(config: &ClusterConfig, membership: &Membership, facts: &Facts) -> Option<View> {
     let choice = Choice { config, membership, view: membership.view(), facts };
     if choice.view.members.is_empty() {
         return choice.first_view();
@@ -74,7 +74,7 @@ pub fn next_view(config: &ClusterConfig, membership: &Membership, facts: &Facts)
 
 /// A group that does not serve, as none of its `up` members is heard, or none is back with its rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StoppedGroup {
+pub(crate) struct StoppedGroup {
     /// Which.
     pub group: GroupId,
     /// Whether the cluster restarts already: what its nodes have in memory does not count any more.
@@ -90,7 +90,11 @@ pub struct StoppedGroup {
 }
 
 /// The groups that do not serve.
-pub fn stopped_groups(config: &ClusterConfig, membership: &Membership, facts: &Facts) -> Vec<StoppedGroup> {
+pub(crate) fn stopped_groups(
+    config: &ClusterConfig,
+    membership: &Membership,
+    facts: &Facts,
+) -> Vec<StoppedGroup> {
     let choice = Choice { config, membership, view: membership.view(), facts };
     choice.groups().filter_map(|group| choice.stopped(group)).collect()
 }
@@ -115,7 +119,7 @@ pub fn known(report: &ReportOrd) -> [(ViewNumber, u64); 2] {
 
 /// Whether some data node knows the cluster that this view is of: then the register is that cluster's, and who knows another one
 /// of this name does not belong here. Else the register may be an old copy.
-pub fn is_known<'r>(view: &View, mut reports: impl Iterator<Item = &'r ReportOrd>) -> bool {
+pub(crate) fn is_known<'r>(view: &View, mut reports: impl Iterator<Item = &'r ReportOrd>) -> bool {
     let own = view.number;
     own != ViewNumber(0)
         && reports.any(|report| {
@@ -125,7 +129,7 @@ pub fn is_known<'r>(view: &View, mut reports: impl Iterator<Item = &'r ReportOrd
 
 /// Whether the node's disk has rows of another cluster of the same name than that of this view: one that was begun before it, or any
 /// if this one `is_known`. They would go if it joined.
-pub fn is_of_another_cluster(report: &ReportOrd, view: &View, is_known: bool) -> bool {
+pub(crate) fn is_of_another_cluster(report: &ReportOrd, view: &View, is_known: bool) -> bool {
     let is_another = |disk: &Restorable| match is_known {
         true => !disk.view.is_of_cluster_of(view.number),
         false => disk.view.is_of_former_cluster(view.number),

@@ -20,7 +20,6 @@ use twofold_proto::{
     sql_profile::SqlSettings,
 };
 
-#[doc(hidden)]
 pub use self::sql_profile::{parse_profile, write_with_sql};
 pub(crate) use self::{
     roster::check_nodes,
@@ -241,7 +240,7 @@ pub fn value(config: &ClusterConfig, key: &str) -> Option<String> {
 }
 
 /// The settings of `[cluster]` that two configs have differently, with both values.
-pub fn differences(
+pub(crate) fn differences(
     one: &ClusterConfig,
     other: &ClusterConfig,
 ) -> impl Iterator<Item = (&'static str, String, String)> {
@@ -253,7 +252,7 @@ pub fn differences(
 ///
 /// # Errors
 /// Why it cannot, or that there is none of this name.
-pub fn changeable(key: &str) -> Result<&'static str, String> {
+pub(crate) fn changeable(key: &str) -> Result<&'static str, String> {
     if NODE_KEYS.contains(&key) {
         return Err(format!(
             "`{key}` is not a [cluster] setting: change nodes with `twofold node` and `twofold group`"
@@ -359,7 +358,6 @@ pub fn read(file: &str, text: &str) -> Result<ClusterConfig, ConfigError> {
 ///
 /// # Errors
 /// As [`read`].
-#[doc(hidden)]
 pub fn read_with_sql(file: &str, text: &str) -> Result<(ClusterConfig, SqlSettings), ConfigError> {
     let parsed = DeTable::parse(text);
     let mut reader = Reader { text, problems: Vec::new() };

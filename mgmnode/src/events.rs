@@ -7,9 +7,9 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// Entries that are kept.
-pub const ENTRIES_MAX: usize = 1000;
+pub(crate) const ENTRIES_MAX: usize = 1000;
 /// Bytes of an entry's text; what is longer is cut.
-pub const TEXT_BYTES_MAX: usize = 1000;
+pub(crate) const TEXT_BYTES_MAX: usize = 1000;
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
@@ -29,7 +29,7 @@ impl Event {
     }
 
     /// Something that is as it should be.
-    pub fn news(text: impl Into<String>) -> Event {
+    pub(crate) fn news(text: impl Into<String>) -> Event {
         Event { warning: false, text: text.into() }
     }
 }

@@ -2,12 +2,11 @@
 //! log's bytes and all connections are effects.
 
 pub mod choice;
-mod compat;
 pub mod config;
 pub mod events;
 mod format;
 pub mod log;
-pub mod membership;
+mod membership;
 pub mod node;
 pub mod nodes;
 pub mod notice;

@@ -120,12 +120,12 @@ impl Log {
     }
 
     /// The log goes on to be written with this one.
-    pub fn set_id(&mut self, id: u64) {
+    pub(crate) fn set_id(&mut self, id: u64) {
         self.id = id;
     }
 
     /// The log goes on to be written with this one.
-    pub fn set_join_point(&mut self, position: Position) {
+    pub(crate) fn set_join_point(&mut self, position: Position) {
         self.join_point = Some(position).filter(|&position| position > self.last_position());
     }
 
@@ -147,17 +147,17 @@ impl Log {
     }
 
     /// The newest entry.
-    pub fn last_position(&self) -> Position {
+    pub(crate) fn last_position(&self) -> Position {
         (self.term(self.last()).expect("the log has its last entry"), self.last())
     }
 
     /// The snapshot's data, if there is one.
-    pub fn snapshot_data(&self) -> Option<&[u8]> {
+    pub(crate) fn snapshot_data(&self) -> Option<&[u8]> {
         (!self.snapshot.is_empty()).then(|| self.snapshot.get_data())
     }
 
     /// The index up to which the snapshot reaches.
-    pub fn snapshot_index(&self) -> u64 {
+    pub(crate) fn snapshot_index(&self) -> u64 {
         self.snapshot.get_metadata().index
     }
 

@@ -53,7 +53,7 @@ impl Membership {
 
     /// For tests: as if these had been `up` in the last view with members.
     #[cfg(test)]
-    pub fn with_up_before(self, members: &[Member]) -> Membership {
+    pub(crate) fn with_up_before(self, members: &[Member]) -> Membership {
         Membership { up_before: members.to_vec(), ..self }
     }
 
@@ -68,7 +68,7 @@ impl Membership {
     }
 
     /// The members that were `up` in the last view with members.
-    pub fn up_before(&self) -> &[Member] {
+    pub(crate) fn up_before(&self) -> &[Member] {
         &self.up_before
     }
 
@@ -83,7 +83,7 @@ impl Membership {
     }
 
     /// Whether a view has dropped this life.
-    pub fn was_dropped(&self, life: Life) -> bool {
+    pub(crate) fn was_dropped(&self, life: Life) -> bool {
         self.dropped.get(&life.node).is_some_and(|lives| lives.contains(&life.incarnation))
     }
 

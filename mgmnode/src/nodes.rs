@@ -49,7 +49,10 @@ fn enroll(config: &mut ClusterConfig, id: NodeId, kind: NodeKind) -> Result<(), 
 ///
 /// # Errors
 /// If an ID, host or port is invalid or in use, a limit is exceeded, or the nodes do not form whole node groups.
-pub fn add_data_nodes(config: &ClusterConfig, nodes: &[DataNodeConfig]) -> Result<ClusterConfig, String> {
+pub(crate) fn add_data_nodes(
+    config: &ClusterConfig,
+    nodes: &[DataNodeConfig],
+) -> Result<ClusterConfig, String> {
     let mut next = revise(config);
     for node in nodes {
         enroll(&mut next, node.id, NodeKind::Data)?;
@@ -61,7 +64,7 @@ pub fn add_data_nodes(config: &ClusterConfig, nodes: &[DataNodeConfig]) -> Resul
 }
 
 /// Returns the next revision of `config`, without these data nodes.
-pub fn remove_data_nodes(config: &ClusterConfig, nodes: &[NodeId]) -> ClusterConfig {
+pub(crate) fn remove_data_nodes(config: &ClusterConfig, nodes: &[NodeId]) -> ClusterConfig {
     let mut next = revise(config);
     next.data_nodes.retain(|node| !nodes.contains(&node.id));
     next

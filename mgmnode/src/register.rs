@@ -40,9 +40,9 @@ use crate::{
 };
 
 /// Bytes of the catalog as it travels: the whole of it has to fit a message, and a snapshot.
-pub const CATALOG_BYTES_MAX: usize = 16 << 20;
+pub(crate) const CATALOG_BYTES_MAX: usize = 16 << 20;
 /// Bytes of one command: some of them have to fit a message between management nodes.
-pub const COMMAND_BYTES_MAX: usize = 4 << 20;
+pub(crate) const COMMAND_BYTES_MAX: usize = 4 << 20;
 
 const EVENTS_BYTES_MAX: usize = events::ENTRIES_MAX * (events::TEXT_BYTES_MAX + 32);
 
@@ -307,7 +307,7 @@ impl Register {
     }
 
     /// Whether people have set this setting of `[cluster]`: then files do not count.
-    pub fn is_set(&self, key: &str) -> bool {
+    pub(crate) fn is_set(&self, key: &str) -> bool {
         self.set.contains_key(key)
     }
 
@@ -322,7 +322,7 @@ impl Register {
     }
 
     /// The views.
-    pub fn membership(&self) -> &Membership {
+    pub(crate) fn membership(&self) -> &Membership {
         &self.membership
     }
 
@@ -337,7 +337,6 @@ impl Register {
     }
 
     /// The schemas.
-    #[doc(hidden)]
     pub fn definitions(&self) -> &Definitions {
         &self.catalog
     }
@@ -452,7 +451,7 @@ impl Register {
     ///
     /// # Errors
     /// Why it cannot follow the present one.
-    pub fn config_of(&self, file: &ClusterConfig) -> Result<ClusterConfig, String> {
+    pub(crate) fn config_of(&self, file: &ClusterConfig) -> Result<ClusterConfig, String> {
         // An outdated file must not undo online changes of the node lists.
         let present = self.config.as_ref().unwrap_or(file);
         let file = &ClusterConfig {
@@ -470,7 +469,7 @@ impl Register {
     }
 
     /// Whether the config is what this file makes of it.
-    pub fn goes_by(&self, file: &ClusterConfig) -> bool {
+    pub(crate) fn goes_by(&self, file: &ClusterConfig) -> bool {
         let version = self.config.as_ref().map_or(0, |config| config.version);
         self.config_of(file).ok().map(|config| ClusterConfig { version, ..config }) == self.config
     }

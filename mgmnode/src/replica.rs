@@ -1,7 +1,7 @@
 //! One management node's part in Raft: `raft::RawNode`, stepped like a machine.
 //!
 //! Raft's rule is that answers and votes leave only after what they promise is on disk. So each [`LogWrite`] has a
-//! number, and what waits for it is kept until [`Replica::persisted`]. A leader's own messages need not wait (Raft
+//! number, and what waits for it is kept until `Replica::persisted`. A leader's own messages need not wait (Raft
 //! thesis, 10.2.1).
 
 mod voters;
@@ -27,25 +27,25 @@ use crate::{
 };
 
 /// How often Raft's clock ticks; a leader sends heartbeats at each.
-pub const TICK: Duration = Duration::from_millis(50);
+pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// Ticks without a leader until the first node stands for election. The next one waits [`ELECTION_TICKS_APART`]
 /// longer, and so on: all different and fixed, so there is no randomness, and hardly ever a split vote.
 const ELECTION_TICKS: usize = 6;
 const ELECTION_TICKS_APART: usize = 2;
 /// A snapshot takes the place of the entries once so many were applied, and they are as large as the previous snapshot.
-pub const SNAPSHOT_EVERY: u64 = 256;
+pub(crate) const SNAPSHOT_EVERY: u64 = 256;
 /// What an entry counts beyond its payload. A snapshot of up to 256 KiB is thus replaced every [`SNAPSHOT_EVERY`] entries.
 const ENTRY_OVERHEAD: u64 = 1 << 10;
 const MESSAGE_ENTRIES_BYTES: u64 = 1 << 20;
 const UNCOMMITTED_BYTES: u64 = 32 << 20;
 const MESSAGES_IN_FLIGHT: usize = 64;
 
-/// What comes out of a [`Replica`].
+/// What comes out of a `Replica`.
 #[derive(Default, Debug)]
 pub struct Output {
     /// To other management nodes.
     pub messages: Vec<Message>,
-    /// To be written in this order; [`Replica::persisted`] is called with the number once it is safe.
+    /// To be written in this order; `Replica::persisted` is called with the number once it is safe.
     pub writes: Vec<(u64, LogWrite)>,
     /// To be applied in this order.
     pub committed: Vec<Committed>,
@@ -88,7 +88,7 @@ struct Waiting {
 }
 
 /// One of the voters.
-pub struct Replica {
+pub(crate) struct Replica {
     /// There is nothing on disk, and nobody has said yet whether there was.
     blank: bool,
     node: RawNode<Log>,
@@ -374,7 +374,7 @@ impl Replica {
 }
 
 /// A message as it travels between management nodes, after the name of the log that it is about.
-pub fn encode_message(log: u64, message: &Message, out: &mut Vec<u8>) {
+pub(crate) fn encode_message(log: u64, message: &Message, out: &mut Vec<u8>) {
     out.put_u64(log);
     out.extend(encode(message));
 }
@@ -383,7 +383,7 @@ pub fn encode_message(log: u64, message: &Message, out: &mut Vec<u8>) {
 ///
 /// # Errors
 /// If it is none.
-pub fn decode_message(bytes: &[u8]) -> Result<(u64, Message), Malformed> {
+pub(crate) fn decode_message(bytes: &[u8]) -> Result<(u64, Message), Malformed> {
     let mut reader = Reader::new(bytes, "raft message");
     let log = reader.u64()?;
     let message = protobuf::Message::parse_from_bytes(reader.rest());

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use twofold_proto::{
-    config::{Address, ClusterConfig},
+    config::{Address, ClusterConfig, NodeKind},
     error::{Error, ErrorCode},
     ids::{GroupId, Incarnation, NodeId, ViewNumber},
 };
-
-pub use twofold_proto::config::NodeKind;
 
 use crate::register::SystemRestart;
 

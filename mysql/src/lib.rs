@@ -1,12 +1,11 @@
 //! Replication from and to MySQL. See `docs/operating/move-from-mysql.md` and `docs/internals/binary-log.md`.
 //!
-//! The crate `twofold-binlog` makes the decisions, and this one performs the I/O. None of its items is a stable interface.
+//! The crate `twofold-binlog` makes the decisions, and this one performs the I/O.
 //!
 //! | Module | Runs in | Responsibility |
 //! |---|---|---|
 //! | [`inbound`] | The command line, and [`inbound::apply`] in an API node | Checks, copies, follows and verifies a server |
 //! | [`log`] | API nodes | Writes this cluster's binary log, and sends it to replicas |
-#![doc(hidden)]
 
 pub mod inbound;
 pub mod log;
@@ -87,7 +86,7 @@ impl From<serde_json::Error> for Error {
 }
 
 /// Fails unless the cluster version has replication from and to MySQL.
-fn check_version(handle: &twofold_client::handle::Handle, feature: &str) -> Result<()> {
+fn check_version(handle: &twofold_client_driver::handle::Handle, feature: &str) -> Result<()> {
     use twofold_proto::format::ClusterVersion;
     match handle.cluster_version() {
         version if version < ClusterVersion::V18 => {

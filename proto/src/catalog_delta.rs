@@ -142,14 +142,12 @@ impl CatalogDelta {
     }
 
     /// A patch that makes these drops at once, in a catalog of any version, and skips missing objects. Requires cluster version 23.
-    #[doc(hidden)]
     pub fn dropping(drops: Vec<CatalogChange>) -> CatalogChange {
         let empty = CatalogDelta::between(&Catalog::default(), &Catalog::default());
         CatalogChange::Patch(CatalogDelta { drops: Some(drops), ..empty }.to_bytes())
     }
 
     /// The drops of a change that [`CatalogDelta::dropping`] has made.
-    #[doc(hidden)]
     pub fn drops_of(change: &CatalogChange) -> Option<Vec<CatalogChange>> {
         let CatalogChange::Patch(bytes) = change else { return None };
         let is_drop = |change: &CatalogChange| match change {

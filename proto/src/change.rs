@@ -33,7 +33,6 @@ pub struct Notes<'a> {
 }
 
 /// The committed row that a write has replaced.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BeforeImage<'a> {
     /// The key had no row.
@@ -79,11 +78,9 @@ impl<'a> BeforeImage<'a> {
 }
 
 /// The first byte of the keyspace events in [`Notes::key_values`].
-#[doc(hidden)]
 pub const EVENTS_MARK: u8 = 0xfd;
 
 /// Encoded changes without their before-images and keyspace events, which only the API nodes use.
-#[doc(hidden)]
 pub fn without_before_images(changes: Vec<u8>) -> Result<Vec<u8>, Malformed> {
     let has_image = |change: RowChange<'_>| change.notes.key_values.first() >= Some(&EVENTS_MARK);
     if !row_changes(&changes).flatten().any(has_image) {

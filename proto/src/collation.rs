@@ -17,7 +17,6 @@ use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use self::collator::{Collator, Strength, bytes_prefix};
 pub use self::repertoire::{LATIN1_HIGH, Repertoire};
 use crate::format::ClusterVersion;
@@ -164,11 +163,6 @@ impl Collation {
     /// Whether no two characters are equal, whatever their order.
     pub fn is_exact(self) -> bool {
         self.is_by_code_point() || self == Collation::Latin1GeneralCs
-    }
-
-    /// Whether its character set is `utf8mb3`.
-    pub fn is_mb3(self) -> bool {
-        self.repertoire() == Repertoire::Mb3
     }
 
     /// The byte offset of the first character of a UTF-8 text that columns of this collation cannot hold.

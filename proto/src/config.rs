@@ -24,7 +24,7 @@ pub const REDIS_PORT: u16 = 6379;
 /// The conventional value of [`ApiNodeConfig::http_port`].
 pub const HTTP_PORT: u16 = 4406;
 /// The default of [`ClusterConfig::transaction_memory`].
-pub const DEFAULT_TRANSACTION_MEMORY: u64 = 512 << 20;
+pub(crate) const DEFAULT_TRANSACTION_MEMORY: u64 = 512 << 20;
 /// The default of [`ClusterConfig::snapshot_memory`].
 pub const DEFAULT_SNAPSHOT_MEMORY: u64 = 256 << 20;
 /// The default of [`ClusterConfig::change_retention`].

@@ -8,8 +8,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::definitions::{are_comparable, child_index, positions, supports};
 use crate::{
     catalog::{Definitions, IndexDef, TableDef},
     error::{Error, ErrorCode},
@@ -23,9 +21,9 @@ use crate::{
 /// The most levels of rows that one write can change, counting its own row.
 pub const CASCADE_DEPTH_MAX: usize = 15;
 /// The most foreign keys of a table.
-pub const FOREIGN_KEYS_MAX: usize = 256;
+pub(crate) const FOREIGN_KEYS_MAX: usize = 256;
 /// The most CHECK constraints of a table.
-pub const CHECKS_MAX: usize = 1024;
+pub(crate) const CHECKS_MAX: usize = 1024;
 
 /// The constraints that a table declares.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
@@ -160,7 +158,6 @@ impl Constraints {
     ///
     /// # Errors
     /// [`ErrorCode::BadTable`].
-    #[doc(hidden)]
     pub fn check_for(&self, table: &TableDef) -> Result<(), Error> {
         let fail =
             |what: String| Err(Error::new(ErrorCode::BadTable, format!("table `{}`: {what}", table.name)));
@@ -316,7 +313,6 @@ pub struct ParentKey {
 
 impl Relation {
     /// Resolves a foreign key of `child`; `None` if that lacks one of its columns.
-    #[doc(hidden)]
     pub fn resolve(key: &ForeignKey, child: &TableDef, parent: Option<&TableDef>) -> Option<Relation> {
         let columns = child.positions(&key.columns)?;
         let parent = parent.and_then(|parent| {
@@ -395,7 +391,6 @@ impl TableConstraints {
     }
 
     /// Whether a foreign key would be left without an index if `table` lost this one.
-    #[doc(hidden)]
     pub fn depend_on(&self, table: &TableDef, index: &Index) -> bool {
         let mut rest = table.clone();
         rest.indexes.retain(|other| other.name != index.name);

@@ -2,13 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::names::redis_pages_of;
-use crate::{
-    catalog::{ColumnDef, Definitions, TableDef},
-    error::Error,
-    message::Catalog,
-};
+use crate::catalog::{ColumnDef, TableDef};
 
 /// Where a table's rows are kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -50,17 +44,6 @@ impl TableDef {
     pub fn nonresident_indexed<'a>(&self, new: &'a TableDef) -> Option<&'a ColumnDef> {
         new.columns
             .get(usize::from(new.indexed_columns().find(|&column| !self.can_index_later(new, column))?))
-    }
-}
-
-impl Catalog {
-    /// Checks that the stubs of cold rows that were made under the catalog `before` stay usable.
-    ///
-    /// # Errors
-    /// [`NotSupported`](crate::error::ErrorCode::NotSupported) for a change that requires a rebuild.
-    pub fn check_disk_tables(&self, before: &Catalog) -> Result<(), Error> {
-        let (old, new) = (Definitions::from(before), Definitions::from(self));
-        old.tables().try_for_each(|old| new.table_by_id(old.id).map_or(Ok(()), |new| new.check_stubs(old)))
     }
 }
 

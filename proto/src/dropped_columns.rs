@@ -6,7 +6,7 @@
 use crate::catalog::{ColumnDef, TableDef};
 
 /// The most columns that a table can drop before it has to be rebuilt.
-pub const DROPPED_COLUMNS_MAX: usize = 256;
+pub(crate) const DROPPED_COLUMNS_MAX: usize = 256;
 
 /// The place of a dropped column in the rows that still have it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,8 +13,8 @@ use crate::{
     limits::ROW_BYTES_MAX,
     operation::{
         Application, Assignment, Assignments, BodyRef, Change, OperationKind, OperationRef, Projection,
-        Refusal, ResultCode, ResultHead, ReturnedRow,
     },
+    result::{Refusal, ResultCode, ResultHead, ReturnedRow},
     row::{RowEditor, RowRef, check_row, encode_body_with},
     schema::Schema,
     time::ClusterTime,
@@ -91,7 +91,6 @@ pub enum Action {
 }
 
 /// Evaluates the SQL expressions that an operation carries, whose encoding this crate does not know.
-#[doc(hidden)]
 pub trait Expressions {
     /// Whether a condition holds for the row. `None` declines the operation.
     fn holds(&self, expression: &[u8], row: &RowRef<'_>) -> Option<bool>;
@@ -110,12 +109,10 @@ pub trait Expressions {
 }
 
 /// The column of a [`Condition::Column`] whose value encodes an [expression](Expressions). Requires cluster version 15.
-#[doc(hidden)]
 pub const EXPRESSION_COLUMN: u16 = u16::MAX;
 
 /// The result of an operation whose [`Expressions`] have declined. Its sender then evaluates them itself.
-#[doc(hidden)]
-pub const DECLINED: ResultCode = ResultCode::OutOfRange;
+pub(crate) const DECLINED: ResultCode = ResultCode::OutOfRange;
 
 struct NoExpressions;
 
@@ -153,7 +150,6 @@ pub fn evaluate(
 ///
 /// # Errors
 /// As there.
-#[doc(hidden)]
 pub fn evaluate_with(
     expressions: &dyn Expressions,
     schema: &Schema,
@@ -447,8 +443,7 @@ pub fn holds(filter: &Filter<'_>, current: Option<&CurrentRow<'_>>) -> Result<bo
 /// Like [`holds`], for a filter that may carry expressions.
 ///
 /// # Errors
-/// As there, and [`DECLINED`].
-#[doc(hidden)]
+/// As there, and `DECLINED`.
 pub fn holds_with(
     expressions: &dyn Expressions,
     filter: &Filter<'_>,

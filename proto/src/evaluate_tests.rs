@@ -1,7 +1,8 @@
 use crate::{
     filter::{Comparison, FilterBuilder},
     ids::{Epoch, TableId},
-    operation::{Columns, Operation, ResultRef},
+    operation::{Columns, Operation},
+    result::ResultRef,
     row::encode_row,
     schema::{Column, ColumnType, Table},
     value::Value,

@@ -107,7 +107,6 @@ impl ClusterVersion {
     }
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
-    #[doc(hidden)]
     pub fn objection_to_definition(self, table: &TableDef) -> Option<Error> {
         if let Some((feature, since)) = self.missing_option(table) {
             return Some(self.unsupported(feature, since));

@@ -3,9 +3,6 @@
 //! A hidden table is an ordinary table of the catalog, named `database.#sql-OWNER-NUMBER`. Listings omit it, and API
 //! nodes drop it once its owner's lease has ended.
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::names::{hidden_owner, is_hidden};
-
 pub(crate) const PREFIX: &str = "#sql-";
 const OWNER_DIGITS: usize = 16;
 

@@ -131,10 +131,8 @@ impl WorkerId {
     /// A process that has no machine: a data node's angel, or one that only asks for the config.
     pub const ASIDE: WorkerId = WorkerId(u16::MAX - 1);
     /// In a hello, asks the listener to forward the connection to the endpoint's node.
-    #[doc(hidden)]
     pub const RELAY: WorkerId = WorkerId(u16::MAX - 2);
     /// In a hello, opens a connection that carries the links to several workers of the endpoint's node.
-    #[doc(hidden)]
     pub const TRUNK: WorkerId = WorkerId(u16::MAX - 3);
 }
 
@@ -272,12 +270,10 @@ impl fmt::Display for Endpoint {
 }
 
 /// The ID of a SQL connection is that of its API node times this, plus a number that the node counts.
-#[doc(hidden)]
 pub const CONNECTION_IDS_PER_NODE: u32 = 10_000_000;
 
 impl NodeId {
     /// The API node of a SQL connection.
-    #[doc(hidden)]
     pub fn of_connection(connection: u32) -> NodeId {
         NodeId((connection / CONNECTION_IDS_PER_NODE) as u16)
     }

@@ -31,17 +31,6 @@ pub fn encode_key(schema: &Schema, values: &[ValueRef<'_>], out: &mut Vec<u8>) -
     encode_columns(schema, &schema.primary_key, values, true, out)
 }
 
-/// Appends what all keys begin with whose first columns have these values: for scans of a key prefix.
-///
-/// # Errors
-/// As [`encode_key`].
-pub fn encode_key_prefix(schema: &Schema, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> Result<(), Refusal> {
-    let Some(columns) = schema.primary_key.get(..values.len()) else {
-        return Err(ResultCode::WrongType.into());
-    };
-    encode_columns(schema, columns, values, values.len() == schema.primary_key.len(), out)
-}
-
 /// The hash of the distribution key whose columns have these values, given in its order.
 ///
 /// # Errors
@@ -236,7 +225,6 @@ impl IntegerPart {
 }
 
 /// An encoder for many keys that consist of integers. All of them have the same length.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct IntegerKey(Vec<(IntegerPart, Range<i128>)>);
 
@@ -470,7 +458,7 @@ mod tests {
                     prop_assert_eq!(key_column(&schema, &key, position), Ok(value.borrowed()));
                 }
                 let mut prefix = Vec::new();
-                encode_key_prefix(&schema, &values[..=position], &mut prefix).unwrap();
+                encode_columns(&schema, &schema.primary_key[..=position], &values[..=position], position + 1 == values.len(), &mut prefix).unwrap();
                 prop_assert!(key.starts_with(&prefix));
             }
         }

@@ -24,7 +24,7 @@ pub const LARGE_ROW_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX + ROW_BYTES_MAX;
 /// Columns of a table.
 pub const COLUMNS_MAX: usize = 1024;
 /// Ordered indexes of a table.
-pub const INDEXES_MAX: usize = 64;
+pub(crate) const INDEXES_MAX: usize = 64;
 /// Tables of a cluster.
 pub const TABLES_MAX: usize = 20_000;
 /// Operations of one request.
@@ -35,7 +35,7 @@ pub const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 /// Bytes of one message.
 pub const MESSAGE_BYTES_MAX: usize = 24 << 20;
 /// A frame that is fuller than this is closed, and the next message begins another.
-pub const FRAME_BYTES_FULL: usize = 256 << 10;
+pub(crate) const FRAME_BYTES_FULL: usize = 256 << 10;
 /// Bytes of one frame: a full one and one more message.
 pub const FRAME_BYTES_MAX: usize = FRAME_BYTES_FULL + MESSAGE_BYTES_MAX + 4096;
 /// Unacknowledged bytes on the link to a replica past which writes get a temporary error.
@@ -62,7 +62,7 @@ pub const REBUILD_WITHIN: Duration = Duration::from_secs(5);
 pub const CLOCK_DRIFT_PER_MILLE: u32 = 10;
 
 /// `span` on a clock that may drift against ours: long enough on every clock.
-pub fn with_drift(span: Duration) -> Duration {
+pub(crate) fn with_drift(span: Duration) -> Duration {
     span + span * CLOCK_DRIFT_PER_MILLE * 2 / 1000
 }
 

@@ -29,7 +29,7 @@ use crate::{
 /// Bytes of a frame's header.
 pub const FRAME_HEADER: usize = 32;
 /// Bytes of a message's header.
-pub const MESSAGE_HEADER: usize = 8;
+pub(crate) const MESSAGE_HEADER: usize = 8;
 /// Frame flag: acknowledge after this turn, do not wait for something to send.
 const ACKNOWLEDGE_NOW: u8 = 1;
 /// Frame flag, from cluster version 25: a commit that the frame requests will wait for the disks.
@@ -312,7 +312,6 @@ impl Link {
     }
 
     /// Whether the peer has processed every frame that was written, so that nothing written next can overtake one.
-    #[doc(hidden)]
     #[inline]
     pub fn is_drained(&self) -> bool {
         self.writing == 0 && self.written == 0 && self.bare_written == 0
@@ -393,14 +392,12 @@ impl Link {
     }
 
     /// Whether [`Link::unwritten`] has a piece.
-    #[doc(hidden)]
     #[inline]
     pub fn has_unwritten(&self) -> bool {
         self.connected && (self.writing < self.sent.len() || self.bare_written < self.bare.len())
     }
 
     /// The only piece of [`Link::unwritten`], if that is a frame.
-    #[doc(hidden)]
     #[inline]
     pub fn unwritten_frame(&self) -> Option<&[u8]> {
         let is_alone =
@@ -613,13 +610,11 @@ impl HelloReply {
     }
 
     /// The zone that ends the body of an acceptance, or an empty text.
-    #[doc(hidden)]
     pub fn zone(body: &[u8]) -> &str {
         body.get(1 + 2 * size_of::<u64>()..).and_then(|zone| str::from_utf8(zone).ok()).unwrap_or_default()
     }
 
     /// Like [`HelloReply::encode`], for a process in this availability zone. Earlier releases ignore the zone.
-    #[doc(hidden)]
     pub fn encode_in(&self, zone: &str) -> Vec<u8> {
         let mut body = Vec::new();
         match self {

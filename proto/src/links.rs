@@ -132,7 +132,6 @@ pub trait Linked: Machine {
     ///
     /// # Errors
     /// The reason with which the driver must refuse the connection.
-    #[doc(hidden)]
     fn restricted_hello(
         &mut self,
         _now: Time,
@@ -195,20 +194,17 @@ impl Links {
     }
 
     /// The availability zone of this end, or empty.
-    #[doc(hidden)]
     #[inline]
     pub fn zone(&self) -> &str {
         &self.zone
     }
 
     /// For the driver: sets that zone.
-    #[doc(hidden)]
     pub fn set_zone(&mut self, zone: &str) {
         zone.clone_into(&mut self.zone);
     }
 
     /// For the driver: a link that this end has connected leads to this zone.
-    #[doc(hidden)]
     pub fn set_peer_zone(&mut self, id: LinkId, zone: &str) {
         if self.get(id).is_some() {
             self.slots[id.slot()].is_near = !zone.is_empty() && zone == self.zone;
@@ -216,7 +212,6 @@ impl Links {
     }
 
     /// Whether a link is connected, and stays within the zone.
-    #[doc(hidden)]
     pub fn is_near(&self, id: LinkId) -> bool {
         self.get(id).is_some_and(Link::is_connected) && self.slots[id.slot()].is_near
     }
@@ -403,14 +398,12 @@ impl Links {
     }
 
     /// Whether [`Links::seal`] would give some link something to write, even if it need not seal all of them.
-    #[doc(hidden)]
     #[inline]
     pub fn wants_seal(&self) -> bool {
         self.dirty.iter().any(|&id| self.get(id).is_some_and(Link::wants_seal))
     }
 
     /// Whether any link has been touched since [`Links::take_dirty`].
-    #[doc(hidden)]
     #[inline]
     pub fn has_dirty(&self) -> bool {
         !self.dirty.is_empty()

@@ -5,8 +5,6 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::cluster::Published;
 use crate::{
     limits::MESSAGE_BYTES_MAX,
     link::Link,
@@ -29,7 +27,6 @@ mod transaction;
 mod waits;
 
 pub use catalog::{Catalog, CatalogChange, CatalogConf, CatalogReq, FailedBuild, Swap};
-#[doc(hidden)]
 pub use commit::PREPARE;
 pub use commit::{
     ALONE, DecideConf, DecideReq, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Known, OutcomeConf, OutcomeReq,
@@ -48,18 +45,15 @@ pub use replica::{
     CopyBeginOrd, CopyRow, DecideOrd, Image, KeptOutcome, ReplicaState, ReplicaStateOrd, WriteSetHeader,
 };
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
-#[doc(hidden)]
 pub use snapshot::Optimistic;
 pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq, changes_program, changes_through};
 pub use stream::{Export, LogPage, LogRead, LoggedCommit, StreamReply, StreamRequest, StreamResult};
-#[doc(hidden)]
 pub use transaction::BLIND;
 pub use transaction::{
     BEGIN, COMMIT, Coordinator, IndependentWrite, Outcome, ROLLBACK, SERIALIZABLE, Status, StatusConf,
     StatusReq, TABLE_LOCK_TIMESTAMP, TransactionConf, TransactionRef, TransactionReq, TransactionState, UNDO,
     operation_ref, put_operation_ref, put_transaction, transaction,
 };
-#[doc(hidden)]
 pub use waits::{AwaitedLock, WaitReport};
 
 macro_rules! kinds {

@@ -117,7 +117,7 @@ impl TableDef {
 }
 
 /// The error for changing `what` in a database that follows a MySQL server.
-pub fn refused_as_target(what: &str) -> Error {
+pub(crate) fn refused_as_target(what: &str) -> Error {
     let text = format!("cannot change {what}: its database is read-only until `twofold mysql cutover`");
     Error::new(ErrorCode::ReadOnly, text)
 }
@@ -135,7 +135,6 @@ fn names(targets: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 impl Definitions {
     /// The binary log, if it is enabled.
-    #[doc(hidden)]
     pub fn binary_log(&self) -> Option<BinaryLog> {
         BinaryLog::of(&self.table(LOG_TABLE)?.stored)
     }
@@ -145,7 +144,6 @@ impl Definitions {
     }
 
     /// Whether only the link from MySQL may write the tables of a database.
-    #[doc(hidden)]
     pub fn is_link_target(&self, database: &str) -> bool {
         self.link_targets().is_some_and(|targets| names(targets).any(|name| name == database.as_bytes()))
     }

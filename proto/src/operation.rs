@@ -41,8 +41,6 @@ use crate::{
     wire::{Fixed, Malformed, Reader, Writer},
 };
 
-pub use crate::result::{Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow};
-
 /// Bytes of an operation before its key.
 pub const OPERATION_HEADER: usize = 32;
 /// Bytes of an operation's body: a row, and as much again of conditions and assignments.
@@ -610,13 +608,11 @@ impl Operation {
     }
 
     /// Adds an assignment that applies only if the earlier ones have changed the row. Requires cluster version 14.
-    #[doc(hidden)]
     pub fn set_if_changed(&mut self, column: u16, value: &ValueRef<'_>) -> &mut Operation {
         self.add_assignment(SET_IF_CHANGED, column, value)
     }
 
     /// Adds the assignment of ON UPDATE. Before cluster version 14, it applies even if the row has not changed.
-    #[doc(hidden)]
     pub fn set_on_update(
         &mut self,
         column: u16,
@@ -630,7 +626,6 @@ impl Operation {
     }
 
     /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions). Requires cluster version 15.
-    #[doc(hidden)]
     pub fn set_computed(&mut self, column: u16, expression: &[u8]) -> &mut Operation {
         self.add_assignment(SET_COMPUTED, column, &expression.into())
     }
@@ -658,13 +653,11 @@ impl Operation {
     }
 
     /// Its assignments.
-    #[doc(hidden)]
     pub fn assigned(&self) -> Assignments<'_> {
         Assignments(self.assignments.as_deref().unwrap_or_default())
     }
 
     /// Like [`Operation::encode`], with these bytes at the start of the body.
-    #[doc(hidden)]
     pub fn encode_with_prefix(&self, prefix: &[u8], out: &mut Vec<u8>) {
         let list = |columns: &Columns| match columns {
             Columns::List(list) => list.iter().flat_map(|index| index.to_le_bytes()).collect(),

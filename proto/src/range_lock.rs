@@ -50,7 +50,6 @@ impl LockedRange {
     }
 
     /// Whether a `LockRange` only locks a range. The same kind also carries gates, releases, searches, range writes and routines.
-    #[doc(hidden)]
     pub fn is_plain(operation: &OperationRef<'_>) -> bool {
         operation.key.is_empty()
             && operation.parse_body().is_ok_and(|body| matches!(body.row, Some([0 | 1, 0 | 1, ..])))
@@ -89,7 +88,6 @@ impl Operation {
 }
 
 /// Gives up the lock on a key that the transaction has not written. Requires cluster version 14.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Release<'a> {
     /// A lock that the transaction already held before the request with this number stays.

@@ -14,10 +14,9 @@ use crate::{
     ids::{IndexId, PartitionId, ViewNumber},
     index::EntryRange,
     message::{control, put_control},
-    operation::{
-        LockMode, Operation, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef, ReturnedRow,
-    },
+    operation::{LockMode, Operation, OperationKind, OperationRef},
     placement::KeyHash,
+    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
     schema::Schema,
     wire::{Malformed, Reader},
 };

@@ -6,8 +6,6 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::definitions::keeps_values;
 use crate::{
     catalog::{ColumnDef, IndexDef, TableDef},
     schema::{ColumnType, Table},

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::names::is_cluster_local;
 use crate::{
     catalog::{Definitions, Purpose},
     error::{Error, ErrorCode},
     ids::TableId,
     message::Catalog,
-    operation::Refusal,
+    result::Refusal,
     row::{RowRef, encode_body},
     schema::{Column, ColumnType, Schema, Table},
     time::ClusterTime,

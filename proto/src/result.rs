@@ -359,14 +359,12 @@ const PLAIN_VALUES: [u8; 4] = [ResultCode::Ok as u8, EXISTED | BEFORE, 0, 0];
 
 impl<'a> ResultRef<'a> {
     /// The encoded values of a result that has nothing else, as most rows of a scan do.
-    #[doc(hidden)]
     #[inline]
     pub fn plain_values(result: &'a [u8]) -> Option<&'a [u8]> {
         Reader::new(result.strip_prefix(&PLAIN_VALUES)?, "row").block().ok()
     }
 
     /// The schema version and the body in a result that has only a whole row.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn plain_row(result: &'a [u8]) -> Option<(u32, &'a [u8])> {
         let mut reader = Reader::new(result.strip_prefix(&[ResultCode::Ok as u8, EXISTED | BEFORE])?, "row");
@@ -374,7 +372,6 @@ impl<'a> ResultRef<'a> {
     }
 
     /// Appends a result like those of [`ResultRef::plain_values`]. After an error, the caller must remove what was appended.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn encode_plain_values<E>(
         out: &mut Vec<u8>,

@@ -107,7 +107,6 @@ impl<'a> RowRef<'a> {
     ///
     /// # Errors
     /// As [`RowRef::get`].
-    #[doc(hidden)]
     #[inline]
     pub fn visit(&self, mut visit: impl FnMut(u16, ValueRef<'a>)) -> Result<(), Malformed> {
         let mut variable = self.variable_part();
@@ -118,7 +117,6 @@ impl<'a> RowRef<'a> {
     }
 
     /// The value of every column, in one pass over the row. Those after an error are meaningless.
-    #[doc(hidden)]
     #[inline]
     pub fn iter(self) -> impl ExactSizeIterator<Item = Result<ValueRef<'a>, Malformed>> {
         let mut variable = self.variable_part();
@@ -131,7 +129,6 @@ impl<'a> RowRef<'a> {
     ///
     /// # Errors
     /// As [`RowRef::get`].
-    #[doc(hidden)]
     #[inline]
     pub fn check_readable(&self) -> Result<(), Malformed> {
         let mut variable = self.variable_part();
@@ -170,12 +167,11 @@ impl<'a> RowRef<'a> {
     }
 
     /// The columns that it lacks, as they were added later.
-    pub fn later_columns(&self) -> Range<u16> {
+    pub(crate) fn later_columns(&self) -> Range<u16> {
         self.layout.places.len() as u16..self.schema.columns.len() as u16
     }
 
     /// Whether it is laid out as new rows are.
-    #[doc(hidden)]
     #[inline]
     pub fn has_newest_layout(&self) -> bool {
         std::ptr::eq(self.layout, self.schema.newest_layout())
@@ -210,7 +206,6 @@ impl<'a> RowRef<'a> {
     }
 
     /// Whether it has the same values in the columns of an index as another version of the row. This costs less than their entries.
-    #[doc(hidden)]
     pub fn has_entry_of(&self, other: &RowRef<'_>, columns: &[u16]) -> bool {
         columns.iter().all(|&column| match (self.content(column), other.content(column)) {
             (Some(own), Some(others)) if own == others => true,
@@ -480,7 +475,6 @@ pub fn encode_body_with<'v>(
 ///
 /// # Errors
 /// As [`encode_body_with`].
-#[doc(hidden)]
 pub fn encode_columns_with<'v>(
     schema: &Schema,
     columns: impl Iterator<Item = u16>,
@@ -491,7 +485,6 @@ pub fn encode_columns_with<'v>(
 }
 
 /// Where a body of the newest layout has the little-endian value of an integer column that cannot be NULL.
-#[doc(hidden)]
 pub fn integer_offset(schema: &Schema, column: u16) -> Option<usize> {
     let (index, places) = (usize::from(column), &schema.newest_layout().places);
     let (column, &Place::Fixed { offset, .. }) = (schema.column(index), places.get(index)?) else {

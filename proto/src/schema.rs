@@ -27,7 +27,7 @@ use crate::{
 /// Bytes of the name of a table or a column.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Versions of a table's schema: rows in memory keep theirs in 16 bits.
-pub const SCHEMA_VERSIONS_MAX: u32 = u16::MAX as u32;
+pub(crate) const SCHEMA_VERSIONS_MAX: u32 = u16::MAX as u32;
 
 /// The type of a column.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
@@ -738,7 +738,6 @@ impl Schema {
     ///
     /// # Errors
     /// Those of [`Table::check`].
-    #[doc(hidden)]
     pub fn of(def: &TableDef) -> Result<Schema, InvalidTable> {
         // Decoding brings the facts that follow from names up to date.
         Schema::new(def.to_stored())
@@ -805,27 +804,23 @@ impl Schema {
     }
 
     /// Its typed definition, without the columns that are to come.
-    #[doc(hidden)]
     #[inline]
     pub fn def(&self) -> &TableDef {
         &self.def
     }
 
     /// The column of [`Schema::def`] at this position.
-    #[doc(hidden)]
     #[inline]
     pub fn column(&self, position: impl Into<usize>) -> &ColumnDef {
         &self.def.columns[position.into()]
     }
 
     /// The definition of one of its indexes.
-    #[doc(hidden)]
     pub fn index_def(&self, index: &Index) -> Option<&IndexDef> {
         self.def.indexes.iter().find(|own| own.name == index.name)
     }
 
     /// Whether one of its indexes covers only a prefix of some column.
-    #[doc(hidden)]
     pub fn has_prefix(&self, index: &Index) -> bool {
         self.index_def(index).is_some_and(IndexDef::has_prefix)
     }
@@ -849,7 +844,6 @@ impl Schema {
     }
 
     /// Whether it is a [hidden](crate::hidden) table.
-    #[doc(hidden)]
     pub fn is_hidden(&self) -> bool {
         self.def.purpose.is_hidden()
     }
@@ -860,28 +854,24 @@ impl Schema {
     }
 
     /// Its search indexes, in any state.
-    #[doc(hidden)]
     #[inline]
     pub fn search_indexes(&self) -> &[SearchIndex] {
         &self.search_indexes
     }
 
     /// The search index with this ID.
-    #[doc(hidden)]
     #[inline]
     pub fn search_index(&self, id: IndexId) -> Option<&SearchIndex> {
         self.search_indexes.iter().find(|index| index.id == id)
     }
 
     /// Whether SQL queries may use an index.
-    #[doc(hidden)]
     #[inline]
     pub fn is_usable(&self, index: &Index) -> bool {
         index.is_public() && !self.invisible_indexes.contains(&index.name)
     }
 
     /// Whether they may also read ranges of it.
-    #[doc(hidden)]
     #[inline]
     pub fn has_ranges(&self, index: &Index) -> bool {
         self.is_usable(index) && self.search_index(index.id).is_none()
@@ -913,7 +903,6 @@ impl Schema {
     }
 
     /// The same schema in a cluster that gives SQL the normal form of JSON columns, or does not.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_normal_json(self, has_normal_json: bool) -> Schema {
         self.changed(|schema| schema.has_normal_json = has_normal_json)
@@ -921,17 +910,16 @@ impl Schema {
 
     /// The same schema in a cluster with this global time zone, in which its CHECK constraints see a TIMESTAMP.
     #[must_use]
-    pub fn with_time_zone(self, name: Option<&str>) -> Schema {
+    pub(crate) fn with_time_zone(self, name: Option<&str>) -> Schema {
         self.changed(|schema| schema.time_zone = name.map(Arc::from))
     }
 
-    /// See [`Schema::with_time_zone`].
+    /// See `Schema::with_time_zone`.
     pub fn time_zone(&self) -> Option<&str> {
         self.time_zone.as_deref()
     }
 
     /// See [`Schema::with_normal_json`].
-    #[doc(hidden)]
     pub fn has_normal_json(&self) -> bool {
         self.has_normal_json
     }
@@ -963,7 +951,6 @@ impl Schema {
     }
 
     /// Whether the setting `read_only` covers the table. An active-active table keeps its role even then.
-    #[doc(hidden)]
     pub fn is_frozen(&self) -> bool {
         self.is_frozen
     }
@@ -973,7 +960,6 @@ impl Schema {
     }
 
     /// Whether only the link from MySQL may write the table.
-    #[doc(hidden)]
     pub fn is_link_target(&self) -> bool {
         self.is_link_target
     }
@@ -983,19 +969,16 @@ impl Schema {
     }
 
     /// Whether a [way back](crate::way_back) carries the table, so that its rows must fit MySQL.
-    #[doc(hidden)]
     pub fn has_way_back(&self) -> bool {
         self.has_way_back
     }
 
     /// Whether the table refuses writes, but not those of the link from MySQL.
-    #[doc(hidden)]
     pub fn admits_only_link(&self) -> bool {
         self.is_link_target && !self.is_frozen && self.role == Role::Ordinary
     }
 
     /// The error for a write that is not verbatim, if the table refuses those. `name` is the table's name for the client.
-    #[doc(hidden)]
     pub fn refusal_to_write(&self, name: &dyn std::fmt::Display) -> Option<crate::error::Error> {
         let what = || format!("table `{name}`");
         match self.role {
@@ -1013,7 +996,7 @@ impl Schema {
 
     /// The same schema with its [resolved](crate::constraint::resolve) constraints.
     #[must_use]
-    pub fn with_constraints(self, constraints: Option<Arc<TableConstraints>>) -> Schema {
+    pub(crate) fn with_constraints(self, constraints: Option<Arc<TableConstraints>>) -> Schema {
         self.changed(|schema| schema.constraints.clone_from(&constraints))
     }
 
@@ -1031,7 +1014,7 @@ impl Schema {
 
     /// The same schema for a table of [copies](crate::copies).
     #[must_use]
-    pub fn of_copies(self) -> Schema {
+    pub(crate) fn of_copies(self) -> Schema {
         self.changed(|schema| schema.owns_parts = false)
     }
 
@@ -1062,14 +1045,12 @@ impl Schema {
     }
 
     /// [`TableDef::oldest_version`], which is computed once.
-    #[doc(hidden)]
     #[inline]
     pub fn oldest_version(&self) -> u32 {
         self.oldest_version
     }
 
     /// The error for a request that was built before [`Schema::oldest_version`].
-    #[doc(hidden)]
     pub fn outdated(&self) -> crate::error::Error {
         let text = format!("a column of table `{}` was dropped; open the table again", self.name);
         crate::error::Error::new(crate::error::ErrorCode::NoSuchTable, text)
@@ -1086,19 +1067,16 @@ impl Schema {
     }
 
     /// Like [`IndexDef::is_global`], for a table that the catalog has numbered.
-    #[doc(hidden)]
     pub fn is_global(&self, index: &Index) -> bool {
         self.global_indexes.contains(&index.id)
     }
 
     /// Like [`IndexDef::entry_table_id`], for a table that the catalog has numbered.
-    #[doc(hidden)]
     pub fn entry_table_id(&self, index: &Index) -> Option<TableId> {
         index.entries.or(self.is_global(index).then_some(TableId(index.id.0)))
     }
 
     /// Whether the table has a unique or global index, built or not.
-    #[doc(hidden)]
     pub fn has_entry_tables(&self) -> bool {
         self.has_unique || !self.global_indexes.is_empty()
     }

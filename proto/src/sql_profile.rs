@@ -18,10 +18,8 @@ use crate::{
 };
 
 /// The table that holds the [`SqlSettings`] before cluster version 25. It exists only while they differ from the default.
-#[doc(hidden)]
 pub const SQL_SETTINGS_TABLE: &str = "mysql.sql_settings";
 /// The default of `innodb_lock_wait_timeout` in MySQL.
-#[doc(hidden)]
 pub const INNODB_LOCK_WAIT: Duration = Duration::from_secs(50);
 
 /// A preset of the isolation level, `repeatable_read` and the lock timeouts of SQL sessions.
@@ -54,7 +52,6 @@ impl SqlProfile {
 }
 
 /// The profile, and the settings that override parts of it.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct SqlSettings {
     /// `sql_profile`.
@@ -81,7 +78,6 @@ pub struct SqlSettings {
 }
 
 /// The error for changing `what` while `read_only` is set.
-#[doc(hidden)]
 pub fn refused_as_read_only(what: &str) -> Error {
     Error::new(ErrorCode::ReadOnly, format!("cannot change {what}: the cluster setting read_only is on"))
 }

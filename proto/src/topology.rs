@@ -6,7 +6,6 @@ mod place;
 
 use minicbor::{Decode, Encode};
 
-#[doc(hidden)]
 pub use self::place::Place;
 use crate::{
     config::ClusterConfig,
@@ -340,14 +339,12 @@ impl Topology {
     }
 
     /// The node that is the primary of all partitions of a group whenever it is `up`. A group without partitions has none.
-    #[doc(hidden)]
     pub fn home(&self, id: GroupId) -> Option<NodeId> {
         self.owners.iter().find(|run| run.slot.group == id).filter(|run| run.slot.place().has_home)?;
         self.nodes(id).first().copied()
     }
 
     /// Gives a group a home, which must be one of its nodes, or none. No partition changes its workers.
-    #[doc(hidden)]
     pub fn set_home(&mut self, id: GroupId, home: Option<NodeId>) {
         for group in self.groups.iter_mut().filter(|group| group.id == id) {
             group.nodes.sort_by_key(|&node| (Some(node) != home, node));

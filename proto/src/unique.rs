@@ -27,7 +27,6 @@ use crate::{
 /// The column of an entry that has the primary key of the row.
 pub const ROW_COLUMN: u16 = 1;
 /// The most entries of one statement of [`Lookups`].
-#[doc(hidden)]
 pub const LOOKUPS_AT_ONCE: usize = 64;
 
 /// The table of a unique index's entries; `None` for other indexes.
@@ -76,7 +75,6 @@ pub fn encode_entry_key<'v>(
 ///
 /// # Errors
 /// As [`encode_entry_key`].
-#[doc(hidden)]
 pub fn entry_keys(schema: &Schema, index: &Index, values: &[ValueRef<'_>]) -> Result<Vec<Vec<u8>>, Refusal> {
     let mut keys = Vec::new();
     let mut add = |values: &mut dyn Iterator<Item = ValueRef<'_>>| {
@@ -117,7 +115,6 @@ pub fn named_row(read: &ResultRef<'_>) -> Result<Option<Vec<u8>>, Malformed> {
 }
 
 /// A statement in which the TC finds rows by their entries.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum Lookups<'a> {
     /// Reads rows. Requires cluster version 16.
@@ -150,7 +147,6 @@ pub enum Lookups<'a> {
 }
 
 /// The lookups of a statement that consists of them.
-#[doc(hidden)]
 #[inline]
 pub fn lookups_in(count: u16, operations: &[u8]) -> Result<Option<Lookups<'_>>, Malformed> {
     let Ok(first) = OperationRef::parse(&mut Reader::new(operations, "operations")) else { return Ok(None) };
@@ -220,7 +216,6 @@ pub fn entry_text(schema: &Schema, index: &Index, entry: &[u8]) -> String {
 }
 
 /// The values in an [`entry_text`], without the quotes of strings. A data node reports a duplicate only in that form.
-#[doc(hidden)]
 pub fn entry_values(text: &str) -> Vec<String> {
     let list = text.strip_prefix('(').and_then(|list| list.strip_suffix(')')).unwrap_or(text);
     let (mut values, mut value) = (Vec::new(), String::new());
@@ -242,7 +237,6 @@ pub fn entry_values(text: &str) -> Vec<String> {
 }
 
 /// The error for an entry that another row has.
-#[doc(hidden)]
 pub fn duplicate(schema: &Schema, index: &Index, entry: &[u8]) -> Error {
     let values = entry_text(schema, index, entry);
     let text =

@@ -200,15 +200,21 @@ impl<'a> ValueRef<'a> {
 
 /// A [`ValueRef`] whose text has not been validated. Text is validated when it is written, so a reader that only passes on a stored
 /// value need not do that again.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum RawValue<'a> {
+    /// NULL.
     Null,
+    /// A boolean.
     Bool(bool),
+    /// A signed integer.
     Int(i64),
+    /// An unsigned integer.
     UInt(u64),
+    /// A floating-point number.
     Float(f64),
+    /// Bytes that should be UTF-8.
     Text(&'a [u8]),
+    /// A binary string.
     Binary(&'a [u8]),
 }
 

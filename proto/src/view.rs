@@ -78,7 +78,7 @@ pub struct View {
     /// The views before it, the oldest first, [`HISTORY_MAX`] at most: who missed some must go through them one by one.
     #[n(3)]
     pub history: Vec<PastView>,
-    /// What system restarts went back to, the oldest first, [`CUTS_MAX`] at most.
+    /// What system restarts went back to, the oldest first, `CUTS_MAX` at most.
     #[n(4)]
     pub cuts: Vec<Cut>,
     /// The last view of the generation before, which the register was rebuilt from; 0 in the first generation.
@@ -155,7 +155,7 @@ pub struct Cut {
 }
 
 /// How many system restarts a view remembers. A node that has missed more begins without its data.
-pub const CUTS_MAX: usize = 64;
+pub(crate) const CUTS_MAX: usize = 64;
 
 /// A view that another has followed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize, Encode, Decode)]

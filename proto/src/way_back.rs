@@ -109,7 +109,6 @@ pub fn refused_timestamp(table: &TableDef, column: &ColumnDef) -> Error {
 
 impl Definitions {
     /// The old servers that replicate from this cluster.
-    #[doc(hidden)]
     pub fn way_backs(&self) -> WayBacks {
         WayBacks::described_by(self.table(WAY_BACK_TABLE).map(|table| &table.stored))
     }
@@ -118,7 +117,6 @@ impl Definitions {
     ///
     /// # Errors
     /// If it has a default that MySQL lacks, or has been renamed into a moved database.
-    #[doc(hidden)]
     pub fn check_way_back(&self, old: Option<&CatalogTable>, table: &CatalogTable) -> Result<(), Error> {
         let way_backs = self.way_backs();
         if old.is_some_and(|old| old.stored == table.stored)

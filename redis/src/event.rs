@@ -18,7 +18,7 @@ macro_rules! events {
         /// What has happened to a key.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(u8)]
-        pub enum Event { $($variant,)* }
+        pub enum Event { $(#[doc = $name] $variant,)* }
 
         const EVENTS: &[(Event, &str, char)] = &[$((Event::$variant, $name, $class),)*];
     };
@@ -47,6 +47,7 @@ events! {
 }
 
 impl Event {
+    /// The event with this stored code.
     pub fn of_code(code: u8) -> Option<Event> {
         EVENTS.get(usize::from(code)).map(|(event, ..)| *event)
     }
@@ -123,6 +124,7 @@ impl Before {
 /// The events that are noted with an image.
 #[derive(Clone, Copy, Debug)]
 pub struct Note<'a> {
+    /// Identifies the API node that ran the command.
     pub origin: u32,
     codes: &'a [u8],
 }
@@ -135,10 +137,12 @@ impl<'a> Note<'a> {
         Some(Note { origin: u32::from_le_bytes(*origin), codes })
     }
 
+    /// Its events in order, without unknown ones.
     pub fn events(self) -> impl Iterator<Item = Event> + 'a {
         self.codes.iter().filter_map(|&code| Event::of_code(code))
     }
 
+    /// The bytes of a note. Beyond a limit, repeated events are dropped.
     pub fn encode(origin: u32, events: impl IntoIterator<Item = Event>) -> Vec<u8> {
         let mut codes: Vec<u8> = events.into_iter().map(|event| event as u8).collect();
         if codes.len() > EVENTS_MAX {

@@ -69,7 +69,7 @@ impl Cell {
 
 impl Point {
     /// The center of the cell for which a score stands.
-    pub fn of_score(score: f64) -> Point {
+    pub(crate) fn of_score(score: f64) -> Point {
         let cell = Cell { column: gather(score as u64 >> 1), row: gather(score as u64), bits: BITS };
         let (low, high) = (cell.corner(0), cell.corner(1));
         Point {
@@ -83,7 +83,7 @@ impl Point {
     }
 
     /// The standard geohash, whose latitudes reach the poles. The last character is always zero.
-    pub fn geohash(self) -> [u8; 11] {
+    pub(crate) fn geohash(self) -> [u8; 11] {
         let hash = Cell::containing(self, BITS, 90.0).hash();
         let digit = |at: usize| if at < 10 { hash >> (47 - 5 * at) & 31 } else { 0 };
         std::array::from_fn(|at| b"0123456789bcdefghjkmnpqrstuvwxyz"[digit(at) as usize])
@@ -110,7 +110,7 @@ pub enum Shape {
 
 impl Shape {
     /// The distance of a point from the center, if the shape contains it.
-    pub fn distance_within(self, center: Point, point: Point) -> Option<f64> {
+    pub(crate) fn distance_within(self, center: Point, point: Point) -> Option<f64> {
         let distance = center.distance(point);
         let is_inside = match self {
             Shape::Circle { radius } => distance <= radius,

@@ -19,9 +19,9 @@ pub const KEY_BYTES_MAX: usize = 3000;
 /// Bytes of a hash field, or of a member of a set or sorted set. An inner page must be able to hold three.
 pub const MEMBER_BYTES_MAX: usize = 256 << 10;
 /// Bytes of a list element, of a hash field with its value, or of a string that is stored in its head row.
-pub const ELEMENT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const ELEMENT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of a string.
-pub const STRING_BYTES_MAX: u64 = 512 << 20;
+pub(crate) const STRING_BYTES_MAX: u64 = 512 << 20;
 
 /// The length of the `value` and `data` columns.
 pub(crate) const DATA_BYTES_MAX: usize = ELEMENT_BYTES_MAX + 1024;
@@ -107,7 +107,7 @@ pub fn check_key(key: &[u8]) -> Result<()> {
 
 /// Appends the body of a head row whose `value` column consists of `parts`.
 #[inline]
-pub fn put_head_body(kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
+pub(crate) fn put_head_body(kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
     out.put(&[0, kind]);
     out.put_varint(parts.iter().map(|part| part.len() as u32).sum());
     parts.iter().for_each(|part| out.put(part));
@@ -150,7 +150,6 @@ pub fn put_page_body(data: &[u8], out: &mut Vec<u8>) {
 }
 
 /// The size of what [`put_page_body`] appends.
-#[doc(hidden)]
 #[inline]
 pub fn page_body_bytes(data: &[u8]) -> usize {
     2 + data.len().max(1).ilog2() as usize / 7 + data.len()

@@ -1,13 +1,10 @@
 //! Redis data types and the commands on a single key. Data nodes and API nodes share this crate. See `docs/internals/redis-storage.md`.
 
 pub mod commands;
-mod compat;
-#[doc(hidden)]
 pub mod event;
 pub mod fault;
 mod geohash;
 pub mod glob;
-#[doc(hidden)]
 pub mod hyperloglog;
 pub mod layout;
 pub mod number;
@@ -16,7 +13,6 @@ pub mod rdb;
 pub mod request;
 pub mod resp;
 pub mod spec;
-#[doc(hidden)]
 pub mod stream_read;
 pub mod tree;
 pub mod value;

@@ -48,7 +48,6 @@ pub fn float(text: &[u8]) -> Result<f64> {
 }
 
 /// Like [`float`], for the range of a `long double`. A magnitude beyond that of an `f64` saturates, but never to zero.
-#[doc(hidden)]
 pub fn long_float(text: &[u8]) -> Option<f64> {
     float(text).ok().or_else(|| {
         LongDouble::parse(text)?;
@@ -65,7 +64,7 @@ pub fn lenient_float(text: &[u8]) -> Option<f64> {
 }
 
 /// Formats like C's `%.17g`.
-pub fn format_double(number: f64) -> String {
+pub(crate) fn format_double(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();
     }

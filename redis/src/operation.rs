@@ -17,8 +17,9 @@
 
 use twofold_proto::{
     ids::{Epoch, TableId},
-    operation::{LockMode, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef, ReturnedRow},
+    operation::{LockMode, OperationKind, OperationRef},
     placement::KeyHash,
+    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 
@@ -45,7 +46,6 @@ const ASSUMES_ONE: u8 = 16;
 const MISSES_BYTES: usize = size_of::<u16>();
 
 /// A reply that the sender of a command has acted on without waiting for it. Requires cluster version 20.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assumed {
     /// `OK`.
@@ -66,7 +66,6 @@ impl Assumed {
 }
 
 /// What the commands of a [`Program`] can start with. Requires cluster version 19.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// Whether the replies end with the number of reads that did not find the key. See [`Outcome::misses`].
@@ -116,7 +115,6 @@ impl Options {
 }
 
 /// Appends the keyspace events of changes that the transaction has written as rows. They rewrite the head.
-#[doc(hidden)]
 pub fn put_events(events: &[Event], out: &mut Vec<u8>) {
     out.put_u8(EVENTS);
     put_block_with(out, |out| out.extend(events.iter().map(|&event| event as u8)));
@@ -384,7 +382,6 @@ impl<'a> Outcome<'a> {
     }
 
     /// The number of reads that did not find the key, if [`Options::counts_misses`] was set.
-    #[doc(hidden)]
     #[inline]
     pub fn misses(&self) -> u16 {
         let Some(mut replies) = self.replies() else { return 0 };

@@ -9,9 +9,9 @@ use crate::spec::Args;
 /// The longest argument, in bytes.
 pub const BULK_MAX: usize = 512 << 20;
 /// The most arguments in one request.
-pub const ARGUMENTS_MAX: usize = 4 << 20;
+pub(crate) const ARGUMENTS_MAX: usize = 4 << 20;
 /// The longest inline command, in bytes.
-pub const INLINE_MAX: usize = 64 << 10;
+pub(crate) const INLINE_MAX: usize = 64 << 10;
 const UNAUTHENTICATED_BULK_MAX: usize = 16 << 10;
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
 /// A 64-bit integer and its terminator fit in this many bytes.

@@ -109,7 +109,6 @@ pub(crate) fn arity_error(name: &str) -> Fault {
 }
 
 /// The size of the hash table of commands. See [`slot_of`].
-#[doc(hidden)]
 pub const SLOTS: usize = 1024;
 const MAX_NAME: usize = 32;
 
@@ -144,7 +143,6 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
 }
 
 /// A number below [`SLOTS`] that no other command has.
-#[doc(hidden)]
 #[inline]
 pub fn slot_of(name: &[u8]) -> Option<usize> {
     if name.len() > MAX_NAME {
@@ -183,7 +181,6 @@ impl<'a> Command<'a> {
     }
 
     /// Like [`Command::new`], but also accepts the internal commands, whose names start with an underscore.
-    #[doc(hidden)]
     #[inline]
     pub fn internal(args: Args<'a>) -> Result<Command<'a>> {
         let Some(&name @ [b'_', ..]) = args.first() else { return Command::new(args) };

@@ -14,6 +14,7 @@ pub struct StreamRead<'c, 'a> {
     pub timeout: Option<u64>,
     /// The names of the group and the consumer.
     pub group: Option<[&'a [u8]; 2]>,
+    /// The streams to read.
     pub keys: &'c [&'a [u8]],
     /// One for each key. These are the last arguments.
     pub ids: &'c [&'a [u8]],

@@ -18,7 +18,7 @@ use tracing_subscriber::fmt::{
 use crate::{Origin, tls::Stream};
 
 /// Longer texts are cut, so that a client cannot fill the disk with a few requests.
-pub const TEXT_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TEXT_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 512;
 
 /// The file, and this node's ID.

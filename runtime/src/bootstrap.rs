@@ -13,7 +13,7 @@ use twofold_proto::{
     message::Kind,
 };
 
-use crate::{clock::incarnation, handshake::receive_once, tls::Credentials};
+use crate::{Credentials, clock::incarnation, handshake::receive_once};
 
 /// Whom a process that knows nothing says it is: an unlisted client, apart from those that have machines.
 const STRANGER: Endpoint = Endpoint::new(NodeId(0), WorkerId::ASIDE);

@@ -86,7 +86,6 @@ impl Credentials {
     ///
     /// # Errors
     /// If the file is invalid, or an option would have no effect.
-    #[doc(hidden)]
     pub fn with_secret(self, file: Option<&Path>, mode: AuthMode) -> Result<Credentials, String> {
         match (self.are_given(), file.is_some(), mode == AuthMode::Require) {
             (true, true, true) => {
@@ -100,7 +99,6 @@ impl Credentials {
     }
 
     /// Those for a port of an API node, which authenticates users instead of taking the secret.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_secret(self) -> Credentials {
         Credentials { secret: None, ..self }
@@ -112,13 +110,11 @@ impl Credentials {
     }
 
     /// The file that the secret was read from.
-    #[doc(hidden)]
     pub fn secret_file(&self) -> Option<&Path> {
         self.secret.as_ref().map(|secret| &*secret.path)
     }
 
     /// What the process's own certificate permits, if it is restricted.
-    #[doc(hidden)]
     pub fn grant(&self) -> Option<Arc<Grant>> {
         self.identity.as_ref()?.grant()
     }
@@ -129,7 +125,6 @@ impl Credentials {
     }
 
     /// Whether every accepted peer has a certificate.
-    #[doc(hidden)]
     pub fn require_tls(&self) -> bool {
         self.are_given() && self.mode == AuthMode::Require
     }
@@ -148,7 +143,6 @@ impl Credentials {
     }
 
     /// Whether an HTTP client that has sent this password may change the cluster. HTTP ports do not ask for the secret themselves.
-    #[doc(hidden)]
     pub fn permit_changes(&self, password: &[u8]) -> bool {
         self.are_optional() || self.secret.is_none() || self.is_secret(password)
     }

@@ -13,7 +13,6 @@ use tokio::net::{TcpListener, TcpStream};
 static CLIENT_END: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Raises the limit of this process as far as it goes, and keeps `count` descriptors of it, or at most half, from clients.
-#[doc(hidden)]
 pub fn reserve(count: u64) {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -26,7 +25,6 @@ pub fn reserve(count: u64) {
 ///
 /// # Errors
 /// Also if it would take a [reserved](reserve) descriptor. The connection is then closed.
-#[doc(hidden)]
 pub async fn accept_client(listener: &TcpListener) -> io::Result<TcpStream> {
     let (stream, _) = listener.accept().await?;
     // The system assigns the lowest free number.

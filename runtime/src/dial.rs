@@ -18,7 +18,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    Clock,
+    Clock, Credentials,
     connection::Token,
     handshake::{Connected, Failure, HANDSHAKE_TIMEOUT, read_reply, say_hello},
     local,
@@ -26,7 +26,7 @@ use crate::{
     pipe::Pipe,
     queue::Queue,
     relay, resolver, revocation,
-    tls::{Credentials, LINKS, host, said},
+    tls::{LINKS, host, said},
     transport::Arrival,
     trunk::{Purpose, Trunk},
 };
@@ -43,7 +43,6 @@ const QUIET_MAX: Duration = Duration::from_secs(600);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks the name of an availability zone. An empty one means none.
-#[doc(hidden)]
 pub fn zone_name(text: &str) -> Result<String, String> {
     match text.len() <= 63 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
         true => Ok(text.into()),
@@ -96,7 +95,6 @@ impl Directory {
     }
 
     /// The same for a process in this availability zone.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_zone(self, zone: Option<&str>) -> Directory {
         Directory { zone: zone.unwrap_or_default().into(), ..self }
@@ -128,7 +126,6 @@ impl Directory {
     }
 
     /// Reports the zone of this process, and the nodes that it reaches only through a relay.
-    #[doc(hidden)]
     pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         if !self.zone.is_empty() {
             let figure = Figure::gauge("zone", "member", "1 for the availability zone of this process", 1);
@@ -149,7 +146,6 @@ impl Directory {
     }
 
     /// The same directory for a second node in the process of `other`, which it then reaches through pipes.
-    #[doc(hidden)]
     #[must_use]
     pub fn beside(self, other: &Directory) -> Directory {
         Directory { own: other.own.clone(), ..self }

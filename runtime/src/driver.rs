@@ -65,30 +65,25 @@ pub trait Owner<M: Linked> {
     fn effect(&mut self, effect: M::Effect);
 
     /// Steps the machine with a message. An owner overrides this for messages that the machine's input type cannot express.
-    #[doc(hidden)]
     fn deliver(message: Self::Message, machine: &mut M, now: Time, effects: &mut Vec<M::Effect>) {
         machine.step(now, Self::input(message), effects);
     }
 
     /// Completes a step with work that needs both the machine and the owner, before the effects are carried out.
-    #[doc(hidden)]
     #[inline]
     fn complete_step(&mut self, _machine: &mut M, _now: Time, _effects: &mut Vec<M::Effect>) {}
 
     /// Whether the steps since the last turn have left nothing for the end of a turn to do. `false` is always safe.
-    #[doc(hidden)]
     #[inline]
     fn has_nothing_to_send(_machine: &M) -> bool {
         false
     }
 
     /// The effects of a step have been carried out. The owner can collect output that the effect type cannot express.
-    #[doc(hidden)]
     #[inline]
     fn stepped(&mut self, _machine: &mut M) {}
 
     /// Whether the turn that is ending has sent a part of a request to many workers, whose frames may then share a write.
-    #[doc(hidden)]
     #[inline]
     fn take_fan_out(_machine: &mut M) -> bool {
         false
@@ -147,7 +142,6 @@ impl<M: Linked, O: Owner<M>> Local<M, O> {
     }
 
     /// Like [`Local::step`], after a change of the machine that has no effects of its own.
-    #[doc(hidden)]
     pub fn step_after(&self, change: impl FnOnce(&mut M), input: M::Input<'_>) {
         change(&mut self.0.borrow_mut().machine);
         self.step(input);
@@ -202,7 +196,6 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
     }
 
     /// Sets how long the driver keeps writing after [`Mailbox::stop`], for tests that must not depend on the host's speed.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_stop_time(self, time: Duration) -> Driver<M, O> {
         self.0.borrow_mut().stop_time = time;
@@ -210,7 +203,6 @@ impl<M: Linked + 'static, O: Owner<M> + 'static> Driver<M, O> {
     }
 
     /// Lets other threads use the machine between its steps. Such a driver can have no [`Local`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_latch(self, latch: Arc<Latch<M>>) -> Driver<M, O> {
         self.0.borrow_mut().machine.set_latch(latch);

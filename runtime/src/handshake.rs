@@ -16,8 +16,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    resolver,
-    tls::{Credentials, Duplex, host, said},
+    Credentials, resolver,
+    tls::{Duplex, host, said},
 };
 
 /// How long a handshake may take.

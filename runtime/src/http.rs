@@ -19,12 +19,7 @@ use tokio::{
     time,
 };
 
-use crate::{
-    audit::Peer,
-    listener::Others,
-    revocation::Watch,
-    tls::{Credentials, Stream},
-};
+use crate::{Credentials, audit::Peer, listener::Others, revocation::Watch, tls::Stream};
 
 /// Clients that are served at once; more wait.
 const CLIENTS_MAX: usize = 64;

@@ -4,16 +4,14 @@
 //! A process is some threads, each with a current-thread tokio runtime ([`thread::spawn`]) and a machine that a
 //! [`Driver`] drives, and one [`Listener`], which hands each connection to the thread that it asks for. Threads
 //! talk by [`Mailbox`]es. The rest is what every process needs: a [`clock`], [`signals`], [`logging`],
-//! [`metrics`] over [`http`], a flight [`recorder`], and the [`angel`] that starts a data node anew.
+//! [`metrics`] over [`http`], a flight `recorder`, and the [`angel`] that starts a data node anew.
 //!
 //! A driver works in *turns*: it reads what every ready connection has, steps its machine with each frame in place,
 //! with the mailbox and the timer, ends the turn, and writes once to each link that was touched. So there is no
 //! waiting when idle, and batches form by themselves under load.
 
-#[doc(hidden)]
 pub mod alarm;
 pub mod angel;
-#[doc(hidden)]
 pub mod audit;
 pub mod bootstrap;
 pub mod clock;
@@ -25,7 +23,6 @@ pub mod driver;
 pub mod files;
 pub mod handshake;
 pub mod http;
-#[doc(hidden)]
 pub mod latch;
 pub mod listener;
 mod local;
@@ -38,12 +35,10 @@ mod origin;
 pub mod panics;
 mod pipe;
 mod queue;
-pub mod recorder;
+mod recorder;
 mod relay;
 pub mod resolver;
-#[doc(hidden)]
 pub mod restricted;
-#[doc(hidden)]
 pub mod revocation;
 pub mod scrape;
 mod secret;
@@ -58,10 +53,8 @@ mod trunk;
 
 pub use angel::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, EXIT_RESTART};
 pub use clock::Clock;
-#[doc(hidden)]
-pub use credentials::AuthMode;
+pub use credentials::{AuthMode, Credentials};
 pub use dial::Directory;
-#[doc(hidden)]
 pub use dial::zone_name;
 pub use driver::{Driver, Local, Owner};
 pub use handshake::{receive_once, send_once};
@@ -70,6 +63,4 @@ pub use local::uses_unix_socket;
 pub use mailbox::Mailbox;
 pub use metrics::Metrics;
 pub use origin::Origin;
-pub use tls::Credentials;
-#[doc(hidden)]
 pub use trunk::{fan_out::covered_nodes as fanned_out_nodes, fuzz as fuzz_trunk, is_shared as uses_trunk};

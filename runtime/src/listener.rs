@@ -23,7 +23,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    Directory, Origin,
+    Credentials, Directory, Origin,
     handshake::{HANDSHAKE_TIMEOUT, prepare, read_block},
     http::HTTP,
     local,
@@ -32,7 +32,7 @@ use crate::{
     relay::Relay,
     resolver,
     tcp::{self, Occupant},
-    tls::{Credentials, Stream as Socket},
+    tls::Stream as Socket,
     transport::Arrival,
 };
 
@@ -143,7 +143,6 @@ impl Listener {
 
     /// Forwards connections to the other nodes of the directory, for peers that cannot reach them. The directory's drivers then
     /// also accept trunks, and reach this listener's machines without sockets.
-    #[doc(hidden)]
     pub fn with_relay(self, own: NodeId, directory: Directory) -> Listener {
         directory.set_doors(own, self.doors.clone());
         Listener { relay: Some(Relay::new(own, directory)), ..self }

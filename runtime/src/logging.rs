@@ -72,7 +72,6 @@ pub fn init(format: Format, filter: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The exit code, after reporting that the filter cannot be read.
-#[doc(hidden)]
 pub fn init_node(format: Format, filter: &str) -> Result<(), ExitCode> {
     if let Err(error) = init(format, filter) {
         eprintln!(

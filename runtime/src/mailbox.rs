@@ -13,7 +13,6 @@ use twofold_proto::{
     link::{Hello, HelloReply},
 };
 
-#[doc(hidden)]
 pub use crate::queue::Hold;
 use crate::{network::refuse, queue::Queue, transport::Arrival};
 
@@ -66,13 +65,11 @@ impl<T> Mailbox<T> {
     }
 
     /// Leaves a message without waking the machine, which gets it before its next frame. It is dropped if the machine has ended.
-    #[doc(hidden)]
     pub fn send_lazily(&self, message: T) {
         _ = self.0.push_lazily(Delivery::Message(message));
     }
 
     /// Like [`Mailbox::send_lazily`], but wakes the machine as soon as there is no [hold](Mailbox::hold).
-    #[doc(hidden)]
     pub fn gather(&self, message: T) {
         _ = self.0.gather(Delivery::Message(message));
     }
@@ -90,7 +87,6 @@ impl<T> Mailbox<T> {
 
 impl<T: Send + 'static> Mailbox<T> {
     /// Lets the messages of [`Mailbox::gather`] share one wake-up.
-    #[doc(hidden)]
     pub fn hold(&self) -> Hold {
         self.0.hold()
     }

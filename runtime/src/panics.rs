@@ -40,7 +40,7 @@ impl From<Panicked> for Error {
     }
 }
 
-/// Makes a panic in any thread report itself and the [flight recorder](crate::recorder), and then abort the process. A contained
+/// Makes a panic in any thread report itself and the flight recorder, and then abort the process. A contained
 /// panic is logged and counted instead. It replaces the hooks that are installed so far, because the usual one prints any message.
 pub fn install() {
     panic::set_hook(Box::new(|panic| {
@@ -101,7 +101,6 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panicked> {
 }
 
 /// Runs work on state that all requests share. A panic in it aborts the process, even within [`contain`] or [`catch`].
-#[doc(hidden)]
 #[inline]
 pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
     let was_containing = IS_CONTAINING.replace(false);
@@ -128,7 +127,6 @@ pub fn figures(report: &mut dyn FnMut(Figure)) {
 
 /// Lets tests cause a panic: in a development build that runs with `PROVOKE_PANICS` set, panics if `request` contains the bytes
 /// of `marker`. A release build has no such code.
-#[doc(hidden)]
 #[inline]
 pub fn provoke(marker: &str, request: &dyn Debug) {
     static IS_ENABLED: std::sync::LazyLock<bool> =

@@ -16,7 +16,7 @@ use twofold_proto::{
     time::Time,
 };
 
-use crate::{http::HTTP, resolver, revocation, tcp, tls::Credentials};
+use crate::{Credentials, http::HTTP, resolver, revocation, tcp};
 
 /// A node that does not answer within this is paused, overloaded or gone.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -84,7 +84,6 @@ pub async fn get(
 }
 
 /// Like [`get`], for a POST without a body that only a member of the cluster may send. `key` is the token key from the catalog.
-#[doc(hidden)]
 pub async fn post_signed(
     address: &Address,
     credentials: &Credentials,
@@ -98,7 +97,6 @@ pub async fn post_signed(
 }
 
 /// Whether [`post_signed`] has sent a request with this key.
-#[doc(hidden)]
 pub fn is_signed<T>(request: &hyper::Request<T>, key: &[u8]) -> bool {
     let target = request.uri().path_and_query().map_or("", |target| target.as_str());
     // Comparing their MACs keeps the time from revealing how much of a guess was right.

@@ -32,7 +32,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use twofold_proto::{access::Grant, figure::Figure};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-pub use crate::credentials::Credentials;
 use crate::{
     restricted,
     revocation::{self, Chain, Recording, Watch},
@@ -47,10 +46,8 @@ pub const CERTIFICATE: &str = "cert.pem";
 /// Its private key there.
 pub const KEY: &str = "key.pem";
 /// The authority's list of revoked certificates there, if it has revoked any.
-#[doc(hidden)]
 pub const REVOKED: &str = "crl.pem";
 /// The first byte of TLS (RFC 8446, 5.1: a handshake record), with which none of our other protocols begins.
-#[doc(hidden)]
 pub const HANDSHAKE: u8 = 22;
 
 /// What links say by ALPN (RFC 7301) that they speak.
@@ -165,7 +162,6 @@ fn read_revocations(authority: &Path) -> Result<Vec<CertificateRevocationListDer
 ///
 /// # Errors
 /// As [`read_certificates`].
-#[doc(hidden)]
 pub fn client_verifier(authority: &Path) -> Result<ClientCertVerifierBuilder, String> {
     let builder = WebPkiClientVerifier::builder_with_provider(read_roots(authority)?, provider());
     // The file can hold several authorities, of which only some have a list.
@@ -452,7 +448,6 @@ impl Stream {
     }
 
     /// The common name in the other end's certificate.
-    #[doc(hidden)]
     pub fn peer_name(&self) -> Option<String> {
         revocation::common_name(self.peer_certificates()?.first()?)
     }

@@ -29,7 +29,7 @@ pub use cold::ColdUsage;
 pub(crate) use cold::{Residence, footprint};
 
 /// Bytes of a row's header, without expiry.
-pub const ROW_HEADER: usize = 20;
+pub(crate) const ROW_HEADER: usize = 20;
 /// Longer rows are objects of their own.
 const CELL_MAX: usize = 8 << 10;
 /// Objects are multiples of this.
@@ -54,7 +54,6 @@ const OVERSIZED: u32 = 1;
 const LENGTH_MAX: usize = (1 << 24) - 1;
 const CACHED: u32 = 1 << 21;
 const STUB: u32 = 1 << 22;
-const LOCKED: u32 = 1 << 23;
 /// Shifted right by this, each of the next two flags is the size of its field.
 const FIELD_SHIFT: u32 = 21;
 const HAS_EXPIRY: u32 = 8 << FIELD_SHIFT;
@@ -91,8 +90,6 @@ impl RowId {
         (self.0 % PAGE_UNITS) as usize * 8
     }
 }
-
-pub use twofold_proto::evaluate::compare_versions;
 
 /// A row to store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,7 +131,7 @@ impl<'a> StoredRow<'a> {
         self.bytes
     }
 
-    /// Its version: of the number only the low 32 bits; compare with [`compare_versions`].
+    /// Its version: of the number only the low 32 bits; compare with [`compare_versions`](twofold_proto::evaluate::compare_versions).
     #[inline]
     pub fn version(&self) -> Version {
         Version { epoch: Epoch(read_u64(self.bytes, 4)), number: u64::from(read_u32(self.bytes, 12)) }
@@ -175,15 +172,9 @@ impl<'a> StoredRow<'a> {
         &self.bytes[self.key_start() + self.key_length()..]
     }
 
-    /// Whether the lock table knows its key.
-    #[inline]
-    pub fn is_locked(&self) -> bool {
-        self.word & LOCKED != 0
-    }
-
     /// The store's own mark.
     #[inline]
-    pub fn is_marked(&self) -> bool {
+    pub(crate) fn is_marked(&self) -> bool {
         self.word & MARKED != 0
     }
 
@@ -192,7 +183,8 @@ impl<'a> StoredRow<'a> {
     }
 
     /// The row, as [`Arena::store`] takes it.
-    pub fn to_new(&self) -> NewRow<'a> {
+    #[cfg(test)]
+    pub(crate) fn to_new(&self) -> NewRow<'a> {
         NewRow {
             version: self.version(),
             schema_version: self.schema_version(),
@@ -355,12 +347,12 @@ impl Arena {
     }
 
     /// Takes note of an index's growth.
-    pub fn index_grew(&mut self, bytes: usize) {
+    pub(crate) fn index_grew(&mut self, bytes: usize) {
         self.index_bytes += bytes as u64;
     }
 
     /// Takes note of an index's shrinking.
-    pub fn index_shrank(&mut self, bytes: usize) {
+    pub(crate) fn index_shrank(&mut self, bytes: usize) {
         self.index_bytes =
             self.index_bytes.checked_sub(bytes as u64).expect("an index gives back what it took");
     }
@@ -379,7 +371,7 @@ impl Arena {
 
     /// Whether a row takes the cell of a former one, or free cells have room for so many bytes of rows of its size: then it may
     /// be stored though there is no more memory. What is under way takes some, too, so these bytes have a bound of their own.
-    pub fn reuses(&self, row: &NewRow<'_>, former: Option<StoredRow<'_>>, bytes: usize) -> bool {
+    pub(crate) fn reuses(&self, row: &NewRow<'_>, former: Option<StoredRow<'_>>, bytes: usize) -> bool {
         let length = row.length();
         let rest = self.data_memory / 100 * (100 - ORDINARY_PERCENT);
         if length > CELL_MAX || bytes as u64 > rest || self.used_bytes() > self.data_memory {
@@ -424,7 +416,7 @@ impl Arena {
     ///
     /// # Panics
     /// Panics where row ids are exhausted, at 32 GiB.
-    pub fn store_always(&mut self, row: &NewRow<'_>) -> RowId {
+    pub(crate) fn store_always(&mut self, row: &NewRow<'_>) -> RowId {
         self.store_below(row, u64::MAX).unwrap_or_else(|| self.panic_without_ids())
     }
 
@@ -548,13 +540,8 @@ impl Arena {
         bytes[12..16].copy_from_slice(&(version.number as u32).to_le_bytes());
     }
 
-    /// Says whether the lock table knows the row's key.
-    pub fn set_locked(&mut self, id: RowId, locked: bool) {
-        self.set_flag(id, LOCKED, locked);
-    }
-
     /// Sets the store's own mark.
-    pub fn set_marked(&mut self, id: RowId, marked: bool) {
+    pub(crate) fn set_marked(&mut self, id: RowId, marked: bool) {
         self.set_flag(id, MARKED, marked);
     }
 

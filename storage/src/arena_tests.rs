@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use twofold_proto::evaluate::compare_versions;
 
 use super::*;
 use crate::pages::BLOCK_PAGES;
@@ -46,7 +47,7 @@ enum Step {
     Overwrite(proptest::sample::Index, Owned),
     Free(proptest::sample::Index),
     Stamp(proptest::sample::Index, u64, u32),
-    Flag(proptest::sample::Index, bool, bool),
+    Mark(proptest::sample::Index, bool),
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -56,7 +57,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         3 => (index(), any_row()).prop_map(|(at, row)| Step::Overwrite(at, row)),
         3 => index().prop_map(Step::Free),
         1 => (index(), any::<u64>(), any::<u32>()).prop_map(|(at, epoch, number)| Step::Stamp(at, epoch, number)),
-        1 => (index(), any::<bool>(), any::<bool>()).prop_map(|(at, locked, set)| Step::Flag(at, locked, set)),
+        1 => (index(), any::<bool>()).prop_map(|(at, set)| Step::Mark(at, set)),
     ]
 }
 
@@ -68,12 +69,12 @@ proptest! {
     #[test]
     fn an_arena_keeps_what_it_is_given(steps in proptest::collection::vec(any_step(), 1..300)) {
         let mut arena = Arena::new(PLENTY);
-        let mut model: BTreeMap<RowId, (Owned, bool, bool)> = BTreeMap::new();
+        let mut model: BTreeMap<RowId, (Owned, bool)> = BTreeMap::new();
         for step in steps {
             match step {
                 Step::Store(row) => {
                     let id = arena.store(&row.row()).unwrap();
-                    prop_assert!(model.insert(id, (row, false, false)).is_none());
+                    prop_assert!(model.insert(id, (row, false)).is_none());
                 }
                 Step::Overwrite(index, row) => if let Some(id) = pick(&model, &index) {
                     let before = model[&id].0.row().length();
@@ -81,7 +82,7 @@ proptest! {
                     let same_cell = before.max(length) <= CELL_MAX && class_of(before) == class_of(length);
                     prop_assert_eq!(arena.overwrite(id, &row.row()), same_cell);
                     if same_cell {
-                        model.insert(id, (row, false, false));
+                        model.insert(id, (row, false));
                     }
                 },
                 Step::Free(index) => if let Some(id) = pick(&model, &index) {
@@ -93,24 +94,18 @@ proptest! {
                     arena.set_version(id, version);
                     model.get_mut(&id).unwrap().0.version = version;
                 },
-                Step::Flag(index, locked, set) => if let Some(id) = pick(&model, &index) {
-                    let row = model.get_mut(&id).unwrap();
-                    if locked {
-                        arena.set_locked(id, set);
-                        row.1 = set;
-                    } else {
-                        arena.set_marked(id, set);
-                        row.2 = set;
-                    }
+                Step::Mark(index, set) => if let Some(id) = pick(&model, &index) {
+                    arena.set_marked(id, set);
+                    model.get_mut(&id).unwrap().1 = set;
                 },
             }
         }
         arena.check();
         prop_assert_eq!(arena.rows(), model.len() as u64);
-        for (&id, (row, locked, marked)) in &model {
+        for (&id, (row, marked)) in &model {
             let stored = arena.row(id);
             prop_assert_eq!(stored.to_new(), row.row());
-            prop_assert_eq!((stored.is_locked(), stored.is_marked()), (*locked, *marked));
+            prop_assert_eq!(stored.is_marked(), *marked);
         }
         for &id in model.keys() {
             arena.free(id);
@@ -241,8 +236,8 @@ fn rows_of_up_to_16_mib_are_stored() {
             body: &body,
         };
         let id = arena.store(&row).unwrap();
-        arena.set_locked(id, true);
-        assert!(arena.row(id).to_new() == row && arena.row(id).is_locked(), "{length}");
+        arena.set_marked(id, true);
+        assert!(arena.row(id).to_new() == row && arena.row(id).is_marked(), "{length}");
         arena.check();
         arena.free(id);
     }

@@ -1,20 +1,18 @@
-//! The evaluation of operations, which clients share for [large values](twofold_proto::large).
+//! Shortcuts of [evaluation](twofold_proto::evaluate) for reads of stored rows.
 
 use std::borrow::Borrow;
 
-pub use twofold_proto::evaluate::*;
 use twofold_proto::{
-    operation::{
-        BodyRef, OperationKind, OperationRef, Projection, ResultCode, ResultHead, ResultRef, ReturnedRow,
-        WHOLE_ROW_BODY,
-    },
+    evaluate::{CurrentRow, RawRow},
+    operation::{BodyRef, OperationKind, OperationRef, Projection, WHOLE_ROW_BODY},
+    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
     row::{Accessor, RowRef},
     schema::Schema,
 };
 
 use crate::arena::StoredRow;
 
-/// Appends the result that [`evaluate`] would, if the operation reads the whole row as it is stored. Otherwise returns false.
+/// Appends the result that [`evaluate`](twofold_proto::evaluate::evaluate) would, if the operation reads the whole row as it is stored. Otherwise returns false.
 #[inline]
 pub fn append_whole_row(
     operation: &OperationRef<'_>,
@@ -34,7 +32,6 @@ pub fn append_whole_row(
 }
 
 /// Likewise if the operation only reads some columns of a stored row, whose text is not validated again.
-#[doc(hidden)]
 #[inline]
 pub fn append_columns(operation: &OperationRef<'_>, current: &CurrentRow<'_>, result: &mut Vec<u8>) -> bool {
     let schema = current.row.schema();
@@ -100,6 +97,7 @@ impl<'a> From<StoredRow<'a>> for RawRow<'a> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        evaluate::evaluate,
         ids::{TableId, Version},
         operation::{Columns, Operation},
         row::encode_row,

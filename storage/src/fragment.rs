@@ -84,13 +84,6 @@ pub struct Group<'a> {
     pub rows: &'a [Entry],
 }
 
-impl Group<'_> {
-    /// The cursor of a scan that goes on behind them.
-    pub fn next_cursor(&self) -> u64 {
-        u64::from(self.tag) + 1
-    }
-}
-
 /// One table's rows in one partition. The rows are in the worker's arena, which is told of the index's size.
 #[derive(Clone, Debug, Default)]
 pub struct Fragment {
@@ -209,7 +202,7 @@ impl Fragment {
     }
 
     /// The rows from a cursor on, in groups of equal tag, by ascending tag. A scan begins with cursor 0 and goes on
-    /// with the last group's [`Group::next_cursor`]: whatever happens in between, it gets every row that is there
+    /// with the last group's tag plus one: whatever happens in between, it gets every row that is there
     /// throughout exactly once.
     pub fn groups(&self, cursor: u64) -> impl Iterator<Item = Group<'_>> {
         let mut at = u32::try_from(cursor).map_or(self.slots.len(), |tag| self.first_at_least(tag));

@@ -121,7 +121,7 @@ proptest! {
                 for entry in group.rows {
                     *seen.entry(tested.arena.row(entry.row()).key().to_vec()).or_insert(0) += 1;
                 }
-                cursor = group.next_cursor();
+                cursor = u64::from(group.tag) + 1;
                 rows += group.rows.len();
                 if rows >= pace {
                     done = false;
@@ -214,7 +214,7 @@ fn any_number_of_rows_may_share_a_tag() {
         (0..500).for_each(|key| tested.change(tag, key, false));
         tested.check();
         assert_eq!(tested.fragment.groups(0).map(|group| group.rows.len()).collect::<Vec<_>>(), [500]);
-        let beyond = Group { tag, rows: &[] }.next_cursor();
+        let beyond = u64::from(tag) + 1;
         assert_eq!(tested.fragment.groups(beyond).count(), 0);
         (0..499).for_each(|key| tested.change(tag, key * 7 % 500, true));
         tested.check();

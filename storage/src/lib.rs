@@ -2,7 +2,6 @@
 
 pub mod arena;
 pub mod cold;
-mod compat;
 pub mod disk;
 pub mod evaluate;
 pub mod fragment;
@@ -13,6 +12,5 @@ mod pages;
 pub mod range_lock;
 pub mod scan;
 pub mod store;
-#[doc(hidden)]
 pub mod table_map;
 pub mod versions;

@@ -228,11 +228,6 @@ impl LockTable {
         locks.for_each(|id| self.slots.get(id.0).prefetch());
     }
 
-    /// Likewise those that the next keys will have, but for so many: so many.
-    pub fn prefetch_free(&self, skip: usize, count: usize) {
-        self.prefetch(self.slots.next_free().skip(skip).take(count).map(LockId));
-    }
-
     /// Asks for a lock. An owner has at most one request waiting.
     pub fn acquire(&mut self, key: &LockKey<'_>, owner: Owner, mode: Mode, age: Age) -> Acquired {
         #[cfg(feature = "mutations")]
@@ -283,7 +278,6 @@ impl LockTable {
 
     /// Notes that the owner has put a lock that it holds on its list. Returns false if it had done so before. The first call also records
     /// a position in the owner's transaction.
-    #[doc(hidden)]
     #[inline]
     pub fn list_at(&mut self, id: LockId, owner: Owner, position: u64) -> bool {
         let mut holders = self.slots.get_mut(id.0).holders.iter_mut();
@@ -299,13 +293,11 @@ impl LockTable {
     }
 
     /// That position, if the owner holds the lock.
-    #[doc(hidden)]
     pub fn held_since(&self, id: LockId, owner: Owner) -> Option<u64> {
         self.slots.get(id.0).holders.iter().find(|holder| holder.owner == owner).map(|holder| holder.since)
     }
 
     /// The position at which the owner first held the lock exclusively, if it does.
-    #[doc(hidden)]
     pub fn exclusive_since(&self, id: LockId, owner: Owner) -> Option<u64> {
         let holder = self.slots.get(id.0).holders.iter().find(|holder| holder.owner == owner)?;
         Some(holder.exclusive_since).filter(|since| *since != NEVER)
@@ -343,7 +335,6 @@ impl LockTable {
     }
 
     /// Turns the first request in a lock's queue from exclusive into shared, unless it is an upgrade. Returns whether it did.
-    #[doc(hidden)]
     pub fn share_with_first(&mut self, id: LockId, woken: &mut Woken) -> bool {
         let lock = self.slots.get_mut(id.0);
         let is_new = lock
@@ -358,13 +349,11 @@ impl LockTable {
     }
 
     /// The owners in a lock's queue.
-    #[doc(hidden)]
     pub fn waiters(&self, id: LockId) -> impl Iterator<Item = Owner> {
         self.slots.get(id.0).waiters().iter().map(|waiter| waiter.owner)
     }
 
     /// The first waiter for a lock, if only the queue keeps the owner from sharing it with the holders.
-    #[doc(hidden)]
     pub fn queued_behind(&self, id: LockId, owner: Owner) -> Option<Owner> {
         let lock = self.slots.get(id.0);
         let (first, later) = lock.waiters().split_first()?;

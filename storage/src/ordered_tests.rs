@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use twofold_proto::{
     ids::{Epoch, IndexId, TableId, Version},
     message::Image,
-    operation::{BodyRef, Projection, ResultRef},
+    operation::{BodyRef, Projection},
+    result::ResultRef,
     row::encode_row,
     schema::{Column, ColumnType, IndexState, Table},
     time::ClusterTime,

@@ -114,7 +114,6 @@ impl RangeLock {
     }
 
     /// Whether its owner has scanned it in order to change its rows.
-    #[doc(hidden)]
     pub fn is_for_update(&self) -> bool {
         self.for_update
     }
@@ -207,7 +206,6 @@ impl RangeLocks {
     }
 
     /// Grants a lock that bars only the writes which remove a row from these. No such write may be undecided.
-    #[doc(hidden)]
     pub fn add_entry_lock(
         &mut self,
         table: TableId,
@@ -250,7 +248,6 @@ impl RangeLocks {
     }
 
     /// The granted ranges of a table that may have some of these rows.
-    #[doc(hidden)]
     pub fn held_among(&self, table: TableId, rows: &Rows) -> impl Iterator<Item = &RangeLock> {
         let index = |rows: &Rows| rows.of_index.as_ref().map(|(index, _)| *index);
         self.locks.range((table, 0)..=(table, u64::MAX)).map(|(_, lock)| lock).filter(move |lock| {
@@ -262,7 +259,6 @@ impl RangeLocks {
     }
 
     /// Whether the owner holds a lock on all rows of this table.
-    #[doc(hidden)]
     pub fn holds_all(&self, owner: Owner, table: TableId) -> bool {
         self.of_owner(owner).filter(|id| id.0 == table).map(|id| &self.locks[&id]).any(|lock| {
             lock.granted

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     aggregate::Aggregate,
+    evaluate::{CurrentRow, append_deferred, append_scanned, holds},
     ids::PartitionId,
     limits::ROW_BYTES_MAX,
-    operation::{BodyRef, OperationKind, Projection, Refusal, ResultCode, ResultHead, ReturnedRow},
+    operation::{BodyRef, OperationKind, Projection},
+    result::{Refusal, ResultCode, ResultHead, ReturnedRow},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -19,7 +21,6 @@ use twofold_proto::{
 use self::compiled::Compiled;
 use crate::{
     arena::StoredRow,
-    evaluate::{CurrentRow, append_deferred, append_scanned, holds},
     store::{ScanLimit, Store},
 };
 
@@ -454,11 +455,9 @@ mod tests {
         let count = taken.end(false);
         let (mut reader, mut groups) = (Reader::new(&out, "groups"), Vec::new());
         while !reader.is_empty() {
-            let result = twofold_proto::operation::ResultRef::parse(&mut Reader::new(
-                reader.block().unwrap(),
-                "group",
-            ))
-            .unwrap();
+            let result =
+                twofold_proto::result::ResultRef::parse(&mut Reader::new(reader.block().unwrap(), "group"))
+                    .unwrap();
             groups.push(result.before.unwrap().values().map(|value| value.unwrap().into_owned()).collect());
         }
         assert_eq!(groups.len(), count as usize);

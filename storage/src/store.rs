@@ -5,6 +5,7 @@ use std::{cmp::Ordering, collections::BTreeSet, sync::Arc};
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    evaluate::compare_versions,
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
     index::EntryRange,
     message::{CopyRow, FragmentReport, Image, IndexReport},
@@ -15,7 +16,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    arena::{Arena, NewRow, RowId, StoredRow, compare_versions},
+    arena::{Arena, NewRow, RowId, StoredRow},
     cold::Address,
     fragment::{Fragment, Group},
     lock::LockKey,
@@ -38,7 +39,6 @@ mod steps;
 mod walk;
 
 pub use cold::RowHandle;
-#[doc(hidden)]
 pub use dirty::Changes;
 pub use fetched::{Accesses, Lookup};
 use fragments::{Fragments, OfTable};
@@ -278,13 +278,11 @@ impl Store {
     }
 
     /// Begins a read in an optimistic snapshot. A row counts as changed if it is live at only one of these times.
-    #[doc(hidden)]
     pub fn watch_changes(&self, [one, other]: [ClusterTime; 2]) {
         self.watch.reset(one.min(other), one.max(other));
     }
 
     /// The rows for such a read. Its result is valid unless it [has met a change](Store::has_met_change).
-    #[doc(hidden)]
     pub fn unchanged_since(&self, epoch: Epoch) -> AsOf<'_> {
         AsOf::optimistic(&self.watch, epoch)
     }
@@ -319,13 +317,11 @@ impl Store {
     }
 
     /// Whether the rows that the read has examined or missed may have changed after its epoch.
-    #[doc(hidden)]
     pub fn has_met_change(&self) -> bool {
         self.watch.has_met_change()
     }
 
     /// A deliberate fault: such reads overlook removals.
-    #[doc(hidden)]
     #[cfg(feature = "mutations")]
     pub fn ignore_removals(&mut self, ignores: bool) {
         self.watch.ignores_removals = ignores;
@@ -846,7 +842,6 @@ impl Store {
     }
 
     /// Whether any row has an expiry time.
-    #[doc(hidden)]
     #[inline]
     pub fn has_expiring_rows(&self) -> bool {
         !self.expiring.0.is_empty()
@@ -912,7 +907,8 @@ impl Store {
 mod tests {
     use twofold_proto::{
         ids::Epoch,
-        operation::{BodyRef, Projection, ResultCode},
+        operation::{BodyRef, Projection},
+        result::ResultCode,
         row::encode_row,
         schema::{Column, ColumnType, Table},
         value::ValueRef,

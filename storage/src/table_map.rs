@@ -22,16 +22,19 @@ impl<T> Default for TableMap<T> {
 }
 
 impl<T> TableMap<T> {
+    /// The table's value.
     #[inline]
     pub fn get(&self, table: &TableId) -> Option<&T> {
         self.0.find(hash(*table), |(id, _)| id == table).map(|(_, value)| value)
     }
 
+    /// The table's value, for changing it.
     #[inline]
     pub fn get_mut(&mut self, table: &TableId) -> Option<&mut T> {
         self.0.find_mut(hash(*table), |(id, _)| id == table).map(|(_, value)| value)
     }
 
+    /// Returns the value that it replaces.
     pub fn insert(&mut self, table: TableId, value: T) -> Option<T> {
         if let Some(old) = self.get_mut(&table) {
             return Some(mem::replace(old, value));
@@ -40,15 +43,18 @@ impl<T> TableMap<T> {
         None
     }
 
+    /// Returns the value that it removes.
     pub fn remove(&mut self, table: &TableId) -> Option<T> {
         let ((_, value), _) = self.0.find_entry(hash(*table), |(id, _)| id == table).ok()?.remove();
         Some(value)
     }
 
+    /// The number of tables.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
+    /// Whether it has no tables.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -11,6 +11,7 @@ use std::{
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    evaluate::CurrentRow,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet},
     index::encode_entry,
     schema::Schema,
@@ -18,7 +19,6 @@ use twofold_proto::{
 
 use crate::{
     arena::{ColdUsage, StoredRow},
-    evaluate::CurrentRow,
     store::Place,
 };
 

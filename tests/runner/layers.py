@@ -11,7 +11,7 @@ from build import WORKSPACE, TestBinary, cargo_environment
 from jobs import Job, Lane
 
 LAYERS = {
-    "lint": "rustfmt, clippy, shellcheck, ruff, mypy, the purity and compat rules, the manual's links and the time budget",
+    "lint": "rustfmt, clippy, shellcheck, ruff, mypy, the purity rules, the manual's links and the time budget",
     "docs": "rustdoc warnings, documentation tests and the generated references",
     "api": "the released interfaces are intact, and the manual's Rust programs compile",
     "unit": "the crates' unit and integration tests",
@@ -85,8 +85,6 @@ def early_jobs() -> list[Job]:
         "lint manual": "tests/manual/run lint",
         "lint bindings": "scripts/lib/lint-bindings",
         "lint purity": "scripts/lib/purity",
-        "lint compat": "python3 -B scripts/lib/compat.py",
-        "lint compat rules": "env PYTHONPATH=tests/clients/lib:scripts/lib python3 -B tests/lint/test_compat.py",
     }
     for path in sorted(Path("tests/runner").glob("test_*.py")):
         commands[f"unit runner {path.stem}"] = f"env PYTHONPATH=tests/clients/lib python3 -B {path}"

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use tokio::time;
-use twofold_apinode::{
-    memcached::item,
-    request::{Answer, CatalogVersion, Request},
-};
-use twofold_client::handle::Handle;
+use twofold_apinode::memcached::item;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, CatalogVersion, Request};
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,

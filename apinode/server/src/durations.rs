@@ -12,16 +12,16 @@ use tokio::{runtime::Handle, time::sleep};
 use twofold_proto::figure::{Figure, FigureKind, Times};
 
 /// What gRPC's clients ask for, but for SQL.
-pub static GRPC: Durations =
+pub(crate) static GRPC: Durations =
     Durations::new("grpc", "request_duration_seconds", "Duration of gRPC requests, excluding SQL");
 /// HTTP requests, until their response begins.
 pub static HTTP: Durations =
     Durations::new("http", "request_duration_seconds", "Time until an HTTP response begins");
 /// Commands of memcached's clients that ran together.
-pub static MEMCACHED: Durations =
+pub(crate) static MEMCACHED: Durations =
     Durations::new("memcached", "batch_duration_seconds", "Duration of memcached command batches");
 /// Redis commands that ran together, excluding blocking ones.
-pub static REDIS: Durations =
+pub(crate) static REDIS: Durations =
     Durations::new("redis", "batch_duration_seconds", "Duration of Redis command batches");
 /// SQL statements, however they have come.
 pub static SQL: Durations = Durations::new("sql", "statement_duration_seconds", "Duration of SQL statements");

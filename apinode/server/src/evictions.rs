@@ -1,7 +1,7 @@
 //! Collects the data nodes' eviction counts for a protocol's statistics.
 
-use twofold_apinode::request::{Answer, Request};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{format::ClusterVersion, ids::TableId, message::Subject, schema::Schema};
 
 /// The rows that have been evicted from the tables with these names, by the workers that respond, since they started.

@@ -1,8 +1,8 @@
 //! Sends the node's heartbeats from a cluster client of their own. A thread that is busy for long then keeps its transactions, while those
 //! of a node that has hung or exited end quickly.
 
-use twofold_apinode::client::{Client, Effect, Input};
-use twofold_client::find::setup;
+use twofold_client_driver::find::setup;
+use twofold_cluster_client::client::{Client, Effect, Input};
 use twofold_proto::{
     config::ClusterConfig,
     ids::{Endpoint, Incarnation, NodeId},

@@ -15,7 +15,6 @@ use tokio::{
     task::spawn_local,
     time,
 };
-use twofold_apinode::{client::Bounds, sql::wire::password::StoredPassword};
 use twofold_apinode_server::{
     access::Access,
     auth::{self, Authenticator},
@@ -28,11 +27,12 @@ use twofold_apinode_server::{
     triggers::Triggers,
     web::Web,
 };
-use twofold_client::{
+use twofold_client_driver::{
     admission::Admission,
     connect::{self, Connect, Message, connect_evaluating},
     handle::SharedTables,
 };
+use twofold_cluster_client::client::Bounds;
 use twofold_datanode_server::{Failure, Frontends, Host, LocalNode};
 use twofold_proto::{
     Durability,
@@ -50,6 +50,7 @@ use twofold_runtime::{
     signals::StopRequests,
     thread, tls,
 };
+use twofold_sql::wire::password::StoredPassword;
 
 use arguments::{Arguments, DiscoveryPort};
 

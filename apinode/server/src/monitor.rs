@@ -5,8 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use twofold_apinode::sql::value::Datum;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_expr::value::Datum;
 use twofold_proto::{
     error::Error,
     figure::{Figure, FigureKind},

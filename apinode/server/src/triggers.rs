@@ -6,16 +6,21 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_local,
 };
-use twofold_apinode::{
-    request::{Answer, Durability, Failure, Operations, Options, Request, Results},
-    sql::{
-        runner::{NewRows, RowSession},
-        session::Identity,
-    },
+use twofold_client_driver::handle::{Handle, Held};
+use twofold_cluster_client::{
+    request::{Answer, Operations, Options, Request, Results},
+    tables::Tables,
 };
-use twofold_client::handle::{Handle, Held, Tables};
-use twofold_proto::error::{Error, ErrorCode};
+use twofold_proto::{
+    Durability,
+    error::{Error, ErrorCode},
+    failure::Failure,
+};
 use twofold_runtime::panics::contain;
+use twofold_sql::{
+    runner::{NewRows, RowSession},
+    session::Identity,
+};
 
 use crate::{access::Principal, limits::Share, sql};
 

@@ -12,25 +12,22 @@ use std::{
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::codegen::http::{self, Method, Response, StatusCode};
-use twofold_apinode::{
-    request::{Answer, Inspected, Request},
-    sql::{
-        parse::{digest::digest_text, parse},
-        system::{
-            System,
-            lock_waits::{self, Clients, all_tables},
-            table_usage,
-        },
-        types::SqlType,
-        value::Datum,
-    },
-};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Inspected, Request};
+use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{error::ErrorCode, message::Subject};
 use twofold_runtime::{
     Credentials, Metrics,
     http::{Body, JSON, TEXT, answer, health, is_addressed_to, is_from_other_user, refuse_other_user},
     scrape,
+};
+use twofold_sql::{
+    parse::{digest::digest_text, parse},
+    system::{
+        System,
+        lock_waits::{self, Clients, all_tables},
+        table_usage,
+    },
 };
 
 use crate::{auth::lock, sql};

@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::pattern::matches_pattern,
+};
 use twofold_proto::collation::Collator;
 
 use super::{
-    error::{SqlError, codes},
-    expression::evaluate::matches_pattern,
     privilege::{Level, Object, PartialGrants, Privileges},
     wire::password::StoredPassword,
 };

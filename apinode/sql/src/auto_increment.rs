@@ -2,16 +2,15 @@
 //!
 //! Each table has one counter in the cluster, the lowest id that no API node has reserved. Normally every statement advances
 //! it, so ids ascend across API nodes. Only a node that inserts continuously reserves ids ahead, and it consults the counter
-//! again after at most [`LEASE`].
+//! again after at most `LEASE`.
 
 use std::{ops::Range, time::Duration};
 
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{ids::Epoch, replication::SITES_MAX};
 
-use crate::error::{SqlError, codes};
-
 /// How long an API node relies on what it last saw of a counter. A statement that resets a counter waits this long.
-pub const LEASE: Duration = Duration::from_millis(50);
+pub(crate) const LEASE: Duration = Duration::from_millis(50);
 /// The number of reservations in a row, without a pause of [`LEASE`], after which a node reserves ahead.
 const BUSY_STREAK: u64 = 100;
 /// The most ids that a node reserves ahead.
@@ -80,7 +79,7 @@ impl IdCache {
 
     /// How many ids to reserve ahead, for a column whose largest value is `max`. It follows recent use, because ids that
     /// expire are lost once another node has advanced the counter.
-    pub fn prefetch(&self, max: u64, now: Duration) -> u64 {
+    pub(crate) fn prefetch(&self, max: u64, now: Duration) -> u64 {
         if self.streak < BUSY_STREAK || now >= self.streak_expires {
             return 0;
         }
@@ -89,19 +88,19 @@ impl IdCache {
     }
 
     /// Adds the ids reserved by a request sent at `asked`. Cached ids are kept only if the new ones continue them.
-    pub fn refill(&mut self, reserved: Range<u64>, asked: Duration) {
+    pub(crate) fn refill(&mut self, reserved: Range<u64>, asked: Duration) {
         let start = if reserved.start == self.ids.end { self.ids.start } else { reserved.start };
         (self.ids, self.ids_expire, self.used) = (start..reserved.end, asked + LEASE, 0);
         self.saw_counter(reserved.end, asked);
     }
 
     /// Records the counter's value, as returned to a request sent at `asked`.
-    pub fn saw_counter(&mut self, counter: u64, asked: Duration) {
+    pub(crate) fn saw_counter(&mut self, counter: u64, asked: Duration) {
         (self.floor, self.floor_expires) = (counter, asked + LEASE);
     }
 
     /// Discards cached ids below `next`. Returns whether the counter is known to have reached `next`.
-    pub fn skip_to(&mut self, next: u64, now: Duration) -> bool {
+    pub(crate) fn skip_to(&mut self, next: u64, now: Duration) -> bool {
         self.ids.start = next.clamp(self.ids.start, self.ids.end);
         next <= self.floor(now)
     }
@@ -186,7 +185,7 @@ impl StatementIds {
 }
 
 /// The largest value of an integer type.
-pub fn type_max(sql_type: crate::types::SqlType) -> u64 {
+pub(crate) fn type_max(sql_type: twofold_expr::types::SqlType) -> u64 {
     sql_type.integer_range().map_or(0, |(_, max)| max as u64)
 }
 

@@ -1,9 +1,8 @@
 //! Splits the file of a LOAD DATA into lines and fields, by MySQL's rules, as its parts arrive.
 
-use crate::{
-    error::{SqlError, codes},
-    file_charset::{FileCharset, Unit},
-};
+use twofold_expr::error::{SqlError, codes};
+
+use crate::file_charset::{FileCharset, Unit};
 
 /// The FIELDS and LINES clauses.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,7 +77,6 @@ impl Reader {
     }
 
     /// Keeps the bytes of each character together, even if a later one is also the escape or a terminator.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_charset(self, charset: FileCharset) -> Reader {
         Reader { charset, ..self }

@@ -1,15 +1,20 @@
 use std::cmp::Ordering;
 
 use proptest::prelude::*;
+use twofold_expr::{
+    decimal::Decimal,
+    expression::{
+        Binary, Context, Unary, compare::compare, datum_type, evaluate::*, pattern::matches_pattern,
+        tree::Expr,
+    },
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use crate::{
     bind::{Binder, tree::Statement},
-    decimal::Decimal,
-    expression::{Binary, Context, Unary, compare::compare, datum_type, evaluate::*, tree::Expr},
     parse::{parse, text},
     session::{Identity, Session},
-    value::Datum,
 };
 
 /// The value of an expression, and the numbers of what was warned of.

@@ -2,15 +2,15 @@
 
 pub(crate) mod legacy;
 
-use twofold_expr::interval::{self, Unit};
-use twofold_proto::stored_program::StoredProgram;
-
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
-    parse::text::quoted,
+    interval::{self, Unit},
     time_zone::TimeZone,
     value::Datum,
 };
+use twofold_proto::stored_program::StoredProgram;
+
+use crate::parse::text::quoted;
 
 pub(crate) const SECOND: i64 = 1_000_000;
 
@@ -90,7 +90,6 @@ impl Schedule {
 
 /// The statement that creates an event on a server without time zone tables, and the offset from UTC under which it must run. That
 /// is the offset of the event's zone at its first run. `None` for any other program.
-#[doc(hidden)]
 pub fn portable_statement(program: &StoredProgram) -> Option<(String, String)> {
     let mut event = Event::from_stored(program)?;
     let schedule = &mut event.schedule;
@@ -170,7 +169,7 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> i64 {
-        crate::temporal::parse(text).unwrap().0
+        twofold_expr::temporal::parse(text).unwrap().0
     }
 
     #[test]

@@ -3,9 +3,8 @@
 mod tables;
 
 use encoding_rs::{DecoderResult, Encoding};
+use twofold_expr::{charset::Charset, collator, error::SqlError};
 use twofold_proto::collation::Collation;
-
-use crate::{charset::Charset, collator, error::SqlError};
 
 /// The character set of a file.
 #[derive(Clone, Copy, Debug)]

@@ -4,15 +4,21 @@ mod constraints;
 mod keywords;
 pub(crate) mod layout;
 mod partitions;
-pub mod performance;
+pub(crate) mod performance;
 pub mod privileges;
 pub mod programs;
-#[doc(hidden)]
 pub mod sizes;
 pub mod views;
 
 use std::{collections::BTreeMap, iter, sync::Arc};
 
+use twofold_expr::{
+    collation, collator,
+    declared::Declared,
+    expression::{Context, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
     collation::{Collation, Collator},
@@ -26,14 +32,10 @@ use self::{
 };
 use super::{
     bind::{PRIMARY, TableName, default_collation_name, escaped_expression, shown_comment},
-    collation,
-    expression::{Context, tree::Expr},
     session::OWN_DATABASE,
     system::table::SystemTable,
-    types::{Declared, SqlType},
-    value::Datum,
 };
-use crate::{bind::described_columns, collator};
+use crate::bind::described_columns;
 
 /// The database's name.
 pub const DATABASE: &str = crate::session::INFORMATION_SCHEMA;
@@ -132,7 +134,7 @@ impl View {
     }
 
     /// The computed table of this name in the database `mysql`.
-    pub fn grant_table(name: &str) -> Option<View> {
+    pub(crate) fn grant_table(name: &str) -> Option<View> {
         GRANT_TABLES.iter().find(|(known, ..)| *known == name).map(|(_, view, _)| *view)
     }
 
@@ -161,8 +163,7 @@ impl View {
     }
 
     /// Whether a table can have rows in this view that pass `filter`, as far as its name decides that.
-    #[doc(hidden)]
-    pub fn wanted_names<'f>(
+    pub(crate) fn wanted_names<'f>(
         self,
         filter: Option<&'f Expr>,
         context: &'f Context<'_>,
@@ -190,7 +191,7 @@ impl View {
     }
 
     /// The rows that describe the tables of `information_schema` itself and the system tables.
-    pub fn own_column_rows(is_wanted: impl Fn(&TableName) -> bool) -> Vec<Vec<Datum>> {
+    pub(crate) fn own_column_rows(is_wanted: impl Fn(&TableName) -> bool) -> Vec<Vec<Datum>> {
         let name = |database: &str, table: &str| TableName { database: database.into(), table: table.into() };
         let tables = [DATABASE, OWN_DATABASE].into_iter().flat_map(|database| {
             SystemTable::listed(database).into_iter().map(move |(own, table)| (name(database, own), table))
@@ -205,7 +206,11 @@ impl View {
     }
 
     /// Its rows, given the next AUTO_INCREMENT value of each table that has one.
-    pub fn rows_with_counters(self, catalog: &Catalog, counters: &BTreeMap<TableId, u64>) -> Vec<Vec<Datum>> {
+    pub(crate) fn rows_with_counters(
+        self,
+        catalog: &Catalog,
+        counters: &BTreeMap<TableId, u64>,
+    ) -> Vec<Vec<Datum>> {
         let of_tables = |rows: fn(&TableName, &Schema) -> Vec<Vec<Datum>>| {
             catalog.tables.iter().flat_map(|(name, schema)| rows(name, schema)).collect()
         };
@@ -403,7 +408,7 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
 }
 
 /// Like [`column_rows`], for a table whose rows are computed.
-pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
+pub(crate) fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
     let column = |(name, sql_type): &(String, SqlType)| {
         let collator = if sql_type.is_text() { collator::DEFAULT } else { Collator::BINARY };
         ColumnDef { collator, nullable: true, ..sql_type.column(name) }
@@ -446,7 +451,7 @@ fn keys(schema: &Schema) -> Vec<ShownKey<'_>> {
 }
 
 /// The columns of a table's keys, as the view `STATISTICS` has them.
-pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
+pub(crate) fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     let rows =
         keys(schema).into_iter().flat_map(|ShownKey { name: key, columns, is_unique, kind, index }| {
             columns.iter().enumerate().map(move |(place, &column)| {

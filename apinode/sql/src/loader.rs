@@ -3,6 +3,19 @@
 //! Each field, and then each assignment of SET, is converted to its column's type at once. Warnings and errors therefore come in
 //! MySQL's order, and an assignment reads the values that the row has so far.
 
+use twofold_expr::{
+    charset::Charset,
+    defaults::{clock_for, current_time},
+    error::{SqlError, codes},
+    expression::{
+        Context, datum_type,
+        store::{implicit_value, stored_value},
+        tree::Expr,
+        variable::{UserValue, check_size},
+    },
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     collation::{Collation, Collator},
     stored_program::TriggerEvent,
@@ -14,19 +27,9 @@ use crate::{
         table::rows,
         tree::{BoundTable, Load, Statement},
     },
-    charset::Charset,
     delimited::{Line, Reader},
-    error::{SqlError, codes},
-    expression::{
-        Context, datum_type,
-        store::{implicit_value, stored_value},
-        tree::Expr,
-        variable::{UserValue, check_size},
-    },
     file_charset::{FileCharset, Flaw},
     rewrite::json_text,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The rules by which a [`Load`] makes rows.
@@ -105,12 +108,12 @@ pub struct Loading<'l> {
 
 impl Loader {
     /// Whether a trigger or a stored function could notice that rows are inserted later than their lines are read.
-    pub fn is_observable(&self) -> bool {
+    pub(crate) fn is_observable(&self) -> bool {
         !self.variables.is_empty() || !self.queries.is_empty()
     }
 
     /// Whether SET can read the variables of the list through the session.
-    pub fn assigns_variables(&self) -> bool {
+    pub(crate) fn assigns_variables(&self) -> bool {
         self.assigns_variables
     }
 }
@@ -377,13 +380,13 @@ impl<'l> Loading<'l> {
     fn clock(&self, column: usize, context: &Context<'_>) -> Option<Datum> {
         let sql_type = self.table().sql_type(column);
         (matches!(sql_type, SqlType::Timestamp(_)) && !self.table().schema.columns[column].nullable)
-            .then(|| self.datum(column, rows::current_time(self.now, sql_type), context))
+            .then(|| self.datum(column, current_time(self.now, sql_type), context))
     }
 
     /// A column's default as SET reads it. An id or the value of an expression does not exist yet.
     fn default(&self, column: usize, context: &Context<'_>) -> Result<Datum, SqlError> {
         let (table, declared) = (self.table(), self.table().columns[column]);
-        match rows::default(table, column, rows::clock_for(declared.sql_type, self.now, &context.time_zone)) {
+        match rows::default(table, column, clock_for(declared.sql_type, self.now, &context.time_zone)) {
             Ok(Some(value)) => Ok(self.datum(column, value, context)),
             Ok(None) => Ok(if declared.auto_increment { Datum::Int(0) } else { Datum::Null }),
             Err(error) if declared.is_set => Err(error),

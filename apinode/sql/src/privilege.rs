@@ -81,7 +81,7 @@ impl Privileges {
     /// The empty set: USAGE.
     pub const NONE: Privileges = Privileges(0);
     /// GRANT OPTION, which ALL never includes.
-    pub const GRANT_OPTION: Privileges = Privileges::of(&[Privilege::GrantOption]);
+    pub(crate) const GRANT_OPTION: Privileges = Privileges::of(&[Privilege::GrantOption]);
     /// ALL on `*.*`.
     pub const GLOBAL: Privileges = Privileges(Privileges::of(Privilege::LIST).0 & !Self::GRANT_OPTION.0);
     /// ALL on a database.
@@ -100,7 +100,7 @@ impl Privileges {
     pub const COLUMN: Privileges =
         Privileges::of(&[Privilege::Select, Privilege::Insert, Privilege::Update, Privilege::References]);
     /// ALL on a procedure or a function.
-    pub const ROUTINE: Privileges = Privileges::of(&[Privilege::Execute, Privilege::AlterRoutine]);
+    pub(crate) const ROUTINE: Privileges = Privileges::of(&[Privilege::Execute, Privilege::AlterRoutine]);
     /// An exclusive read lock needs one of these.
     pub const LOCKING: Privileges =
         Privileges::of(&[Privilege::Update, Privilege::Delete, Privilege::LockTables]);

@@ -5,17 +5,16 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{expression::tree::Expr, types::SqlType};
 use twofold_proto::{message::WhenLocked, operation::LockMode, schema::Schema, sql_view::SqlView};
 use twofold_redis::{layout::KEY_BYTES_MAX, value::Type};
 
 use crate::{
     account::{LOCALHOST, ROOT},
     bind::tree::BoundTable,
-    expression::tree::Expr,
     information,
     parse::text::quoted,
     rewrite::conditions::ColumnId,
-    types::SqlType,
 };
 
 /// The database of the Redis tables and views.

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twofold_expr::sql_mode::SqlMode;
 use twofold_proto::{
     constraint::split_name, message::Catalog, sql_view::SqlView, stored_program::StoredProgram,
 };
@@ -12,7 +13,6 @@ use crate::{
     bind::TableName,
     event::{Event, Schedule},
     parse::{Scanner, lexer::Kind, text::quoted},
-    sql_mode::SqlMode,
     system::table::SystemTable,
 };
 

@@ -5,9 +5,10 @@ use std::{
     sync::Arc,
 };
 
+use twofold_expr::error::{SqlError, codes};
+
 use crate::{
     account::{Account, Grants, Who},
-    error::{SqlError, codes},
     parse::text::quoted,
     privilege::Privilege,
 };

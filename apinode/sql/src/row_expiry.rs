@@ -2,15 +2,14 @@
 //!
 //! No table stores it. It is listed as an invisible column, which makes dump programs name it in their SELECT and INSERT statements.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, Purpose, TableDef},
     schema::ColumnType,
     time::ClusterTime,
-};
-
-use crate::{
-    error::{SqlError, codes},
-    value::Datum,
 };
 
 /// Its values are Unix times in milliseconds, or NULL for a row that does not expire.
@@ -22,7 +21,7 @@ pub const DUMP_BEGINNING: &str = "SET @@SQL_MODE='";
 /// Whether every session sees the column in this table: that of a Redis database or of memcached.
 ///
 /// Only dumps see it in the others, because applications would take it for one of their own. An INSERT can set it in any table.
-pub fn is_always_shown(table: &TableDef) -> bool {
+pub(crate) fn is_always_shown(table: &TableDef) -> bool {
     matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
         || table.name == "memcached" && matches!(table.column(0u16).column_type, ColumnType::Binary { .. })
 }
@@ -40,7 +39,7 @@ pub fn described(table: &TableDef, is_dumped: bool) -> Option<TableDef> {
 }
 
 /// The column's value for a row with this expiry time, which is 0 for none.
-pub fn to_value(expiry: u64) -> Datum {
+pub(crate) fn to_value(expiry: u64) -> Datum {
     if expiry == 0 { Datum::Null } else { Datum::Int(expiry.try_into().unwrap_or(i64::MAX)) }
 }
 

@@ -8,7 +8,18 @@ pub(crate) mod variables;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use twofold_expr::{
+    budget::{Kept, STATEMENT_MAX},
+    charset::{Charset, Encoding},
+    collator,
+    error::{SqlError, codes},
+    expression::{Context, Warnings, variable},
+    sql_mode::SqlMode,
+    time_zone::TimeZone,
+    value::Datum,
+};
 use twofold_proto::{
+    Durability,
     collation::{Collation, Collator},
     format::ClusterVersion,
     globals::Globals,
@@ -20,17 +31,8 @@ pub(crate) use self::locale::Locale;
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
-    budget::{Kept, STATEMENT_MAX},
-    charset::{Charset, Encoding},
-    collator,
-    error::{SqlError, codes},
-    expression::{Context, Warnings, variable},
     privilege::Privilege,
-    sql_mode::SqlMode,
-    time_zone::TimeZone,
-    value::Datum,
 };
-use twofold_cluster_client::request::Durability;
 use twofold_proto::mysql_replication::BinaryLog;
 
 /// The version that clients are told. They take what begins with 8 for a server of MySQL's dialect with all that is new in it.
@@ -40,7 +42,7 @@ pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 /// The database of tables whose names in the catalog have no database.
 pub const OWN_DATABASE: &str = "twofold";
 /// The database of accounts and other internal tables.
-pub(crate) const SYSTEM_DATABASE: &str = "mysql";
+pub const SYSTEM_DATABASE: &str = "mysql";
 /// The database that describes all others.
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 /// The system variables whose values come from the writer of the binary log.
@@ -66,7 +68,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// Whether each statement reads the latest committed rows.
-    pub fn is_read_committed(self) -> bool {
+    pub(crate) fn is_read_committed(self) -> bool {
         matches!(self, Isolation::ReadCommitted | Isolation::ReadUncommitted)
     }
 
@@ -112,7 +114,6 @@ impl Identity {
 }
 
 /// All that a session contributes to a bound statement. Sessions in which it is equal can share bound statements.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct BindScope {
     database: Option<String>,
@@ -306,7 +307,6 @@ pub struct Session {
     /// `lc_time_names`, unless it is the default.
     pub(crate) locale: Option<Locale>,
     /// Whether COMMIT RELEASE or ROLLBACK RELEASE has asked to close the connection.
-    #[doc(hidden)]
     pub is_released: bool,
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
@@ -370,7 +370,7 @@ impl Session {
     }
 
     /// A session of the same connection and user, with every variable at its default. SET GLOBAL does not affect it.
-    pub fn with_defaults(&self) -> Session {
+    pub(crate) fn with_defaults(&self) -> Session {
         Session {
             durability: self.node_durability,
             node_durability: self.node_durability,
@@ -405,7 +405,6 @@ impl Session {
     }
 
     /// Adopts the cluster's `sql_profile`. A change of it does not affect the isolation level of existing sessions.
-    #[doc(hidden)]
     pub fn follow_profile(&mut self, sql: SqlSettings) {
         self.sql = sql;
         if !std::mem::replace(&mut self.has_followed_profile, true) {
@@ -445,8 +444,7 @@ impl Session {
     }
 
     /// The longest wait for a row lock, unless it is the cluster's `lock_wait_timeout_ms`.
-    #[doc(hidden)]
-    pub fn row_lock_timeout(&self) -> Option<Duration> {
+    pub(crate) fn row_lock_timeout(&self) -> Option<Duration> {
         self.lock_wait_timeout.or(self.sql.has_innodb_timeouts().then_some(INNODB_LOCK_WAIT))
     }
 
@@ -468,13 +466,11 @@ impl Session {
     }
 
     /// The default collation of the current database.
-    #[doc(hidden)]
     pub fn database_collator(&self) -> Collator {
         self.database_collator.unless_changed(self.database_collation)
     }
 
     /// Changes it.
-    #[doc(hidden)]
     pub fn set_database_collator(&mut self, collator: Collator) {
         (self.database_collation, self.database_collator) = (collator.base(), collator);
     }
@@ -503,7 +499,7 @@ impl Session {
     }
 
     /// Whether a grouped query may use columns that its keys do not determine.
-    pub fn is_grouping_lenient(&self) -> bool {
+    pub(crate) fn is_grouping_lenient(&self) -> bool {
         !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY) && self.cluster_version >= ClusterVersion::V7
     }
 
@@ -533,7 +529,7 @@ impl Session {
     ///
     /// Dumps of its tables could not be loaded, so it is normally omitted. But `mysqldump --all-databases` silently dumps nothing
     /// unless it is listed. That program is recognized by this setting, which unlike connection attributes passes through proxies.
-    pub fn lists_system_database(&self) -> bool {
+    pub(crate) fn lists_system_database(&self) -> bool {
         self.number("information_schema_stats_expiry") == Some(0)
     }
 
@@ -548,7 +544,7 @@ impl Session {
     }
 
     /// `sql_safe_updates`.
-    pub fn has_safe_updates(&self) -> bool {
+    pub(crate) fn has_safe_updates(&self) -> bool {
         self.number("sql_safe_updates") == Some(1)
     }
 
@@ -563,7 +559,7 @@ impl Session {
     }
 
     /// `sql_select_limit`: the most rows that a statement without LIMIT returns.
-    pub fn select_limit(&self) -> Option<u64> {
+    pub(crate) fn select_limit(&self) -> Option<u64> {
         self.number("sql_select_limit").filter(|limit| *limit < u64::MAX)
     }
 
@@ -583,32 +579,31 @@ impl Session {
     }
 
     /// `cte_max_recursion_depth`: the most iterations of a recursive query.
-    pub fn recursion_depth_max(&self) -> u64 {
+    pub(crate) fn recursion_depth_max(&self) -> u64 {
         self.number("cte_max_recursion_depth").unwrap_or(RECURSION_DEPTH)
     }
 
     /// `max_sp_recursion_depth`: how often a procedure may call itself.
-    pub fn procedure_recursion_max(&self) -> u64 {
+    pub(crate) fn procedure_recursion_max(&self) -> u64 {
         self.number("max_sp_recursion_depth").unwrap_or(0)
     }
 
     /// Changes `sql_mode`.
-    pub fn use_sql_mode(&mut self, mode: SqlMode) {
+    pub(crate) fn use_sql_mode(&mut self, mode: SqlMode) {
         (self.sql_mode, self.no_auto_value_on_zero) = (mode, mode.has(SqlMode::NO_AUTO_VALUE_ON_ZERO));
     }
 
     /// `group_concat_max_len`: the most bytes that GROUP_CONCAT returns. A longer value would not fit a packet.
-    pub fn group_concat_bytes_max(&self) -> usize {
+    pub(crate) fn group_concat_bytes_max(&self) -> usize {
         self.number("group_concat_max_len").unwrap_or(GROUP_CONCAT_BYTES).min(VALUE_BYTES_MAX as u64) as usize
     }
 
     /// `sql_notes`: whether notes are recorded among the warnings.
-    pub fn records_notes(&self) -> bool {
+    pub(crate) fn records_notes(&self) -> bool {
         self.number("sql_notes") != Some(0)
     }
 
     /// See [`BindScope`].
-    #[doc(hidden)]
     pub fn bind_scope(&self) -> BindScope {
         BindScope {
             database: self.database.clone(),
@@ -633,8 +628,7 @@ impl Session {
     }
 
     /// The time that `SET timestamp` has given all statements, in microseconds since 1970.
-    #[doc(hidden)]
-    pub fn fixed_time(&self) -> Option<i64> {
+    pub(crate) fn fixed_time(&self) -> Option<i64> {
         self.fixed_time
     }
 
@@ -762,8 +756,9 @@ pub fn idle_timeout() -> SqlError {
 
 #[cfg(test)]
 mod tests {
+    use twofold_expr::budget::STATEMENT_MIN;
+
     use super::{registry::VARIABLES, *};
-    use crate::budget::STATEMENT_MIN;
 
     #[test]
     fn variables_are_found_and_set() {

@@ -2,9 +2,7 @@
 
 mod disk_tables;
 mod fit;
-#[doc(hidden)]
 pub mod lock_waits;
-#[doc(hidden)]
 pub mod table;
 
 pub(crate) use fit::check_room;
@@ -14,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use twofold_expr::{error::SqlError, types::SqlType, value::Datum};
 use twofold_proto::{
     config::NodeKind,
     ids::{Endpoint, Epoch, NodeId, PartitionId, TableId},
@@ -24,7 +23,7 @@ use twofold_proto::{
     unique::entry_text,
 };
 
-use crate::{bind::PRIMARY, error::SqlError, name::TableName, types::SqlType, value::Datum};
+use crate::{bind::PRIMARY, name::TableName};
 use twofold_cluster_client::request::Inspected;
 
 const TEXT: SqlType = SqlType::Varchar(255);

@@ -4,8 +4,9 @@ use std::{borrow::Cow, ops::Range};
 
 use twofold_proto::{
     error::Error,
+    failure::Failure,
     ids::Version,
-    operation::{ResultCode, ResultRef, ReturnedRow},
+    result::{ResultCode, ResultRef, ReturnedRow},
     time::ClusterTime,
     value::ValueRef,
     wire::{Malformed, Reader},
@@ -18,7 +19,6 @@ use super::{
     mark::Mark,
     meta_answer::{Held, MetaEntry},
 };
-use crate::request::Failure;
 
 /// What one answer of a batch is about. Those with an operation take the next result.
 #[derive(Clone, PartialEq, Eq, Debug)]

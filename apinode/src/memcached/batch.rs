@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use hashbrown::HashTable;
 use twofold_proto::{limits::ROW_BYTES_MAX, placement::KeyHash, time::ClusterTime};
+use twofold_sql::privilege::Privilege;
 
 use super::{
     answer::Entry,
@@ -14,7 +15,6 @@ use super::{
     meta_answer::{Held, Memo, MetaEntry, Phase, first_phase},
     operations::{Builder, Conditions, Item, Row, Told},
 };
-use crate::sql::privilege::Privilege;
 
 /// Operations of a batch, at most; fewer after answers that were large.
 const OPERATIONS_MAX: usize = 128;

@@ -9,16 +9,16 @@ use std::ops::Range;
 use super::meta::{self, Meta, MetaVerb};
 
 /// Bytes of a key.
-pub const KEY_MAX: usize = 250;
+pub(crate) const KEY_MAX: usize = 250;
 /// Bytes of a value.
 pub const VALUE_MAX: usize = 1 << 20;
 /// Bytes of a line without an end, past which it has to be one that asks for many keys.
-pub const LINE_SHORT: usize = 2048;
+pub(crate) const LINE_SHORT: usize = 2048;
 /// Bytes of any line.
-pub const LINE_MAX: usize = 1 << 20;
+pub(crate) const LINE_MAX: usize = 1 << 20;
 
 /// What is said to a line that makes no sense.
-pub const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
+pub(crate) const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
 const ERROR: &str = "ERROR";
 const OK: &str = "OK";
 const BAD_EXPTIME: &str = "CLIENT_ERROR invalid exptime argument";
@@ -49,7 +49,7 @@ pub enum Verb {
 pub enum Command<'a> {
     /// get, gets, gat, gats.
     Get {
-        /// None longer than [`KEY_MAX`].
+        /// None longer than `KEY_MAX`.
         keys: Keys<'a>,
         /// Whether the «cas unique» is asked for.
         cas: bool,
@@ -191,7 +191,7 @@ pub struct Parser {
 
 impl Parser {
     /// One that has read some commands, and is between two.
-    pub fn between_commands() -> Parser {
+    pub(crate) fn between_commands() -> Parser {
         Parser { started: true, ..Parser::default() }
     }
 

@@ -4,6 +4,7 @@
 //! touches a key that another one writes. So the commands on a key take effect in their order, and answers come in
 //! theirs. One batch is under way at a time, and nothing is read meanwhile.
 
+use twofold_cluster_client::request::{Operations, Results};
 use twofold_proto::{error::Error, time::ClusterTime};
 
 use super::{
@@ -15,7 +16,6 @@ use super::{
     item::{Keyspace, expiry},
     meta_answer::{Held, Memo, MetaEntry, Then, first_phase},
 };
-use crate::request::{Operations, Results};
 
 /// A buffer that was larger than this is given back once it is empty.
 const BUFFER_KEPT: usize = 64 << 10;

@@ -2,16 +2,18 @@ use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::{Epoch, Version},
     message::TransactionState,
-    operation::{OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow},
+    operation::{OperationKind, OperationRef},
+    result::{ResultCode, ResultHead, ReturnedRow},
     schema::Schema,
     value::ValueRef,
     wire::Reader,
 };
 
 use super::*;
-use crate::{memcached::item, request::Failure};
+use crate::memcached::item;
 
 const NOW: ClusterTime = ClusterTime(1_000_000);
 

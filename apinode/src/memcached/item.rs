@@ -3,29 +3,30 @@
 use std::{borrow::Cow, io::Write, sync::Arc};
 
 use twofold_expr::{
+    declared::{Computed, Declared},
     defaults::{clock_for, current_time, updated_columns},
     domain,
     time_zone::TimeZone,
-    types::{Computed, Declared, SqlType},
+    types::SqlType,
 };
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     key::{distribution_hash, encode_key},
     limits::ROW_BYTES_MAX,
-    operation::ResultCode,
     placement::KeyHash,
+    result::ResultCode,
     schema::{Column, ColumnType, Schema, Table},
     time::ClusterTime,
     value::ValueRef,
     wire::Malformed,
 };
+use twofold_sql::privilege::Privileges;
 
 use super::{
     command::{KEY_MAX, VALUE_MAX, signed, unsigned},
     mark::MARK_MAX,
 };
-use crate::sql::privilege::Privileges;
 
 /// Name of the table that holds items whose keys have no prefix of the config.
 pub const TABLE: &str = twofold_sql::runner::MEMCACHED_TABLE;
@@ -147,7 +148,7 @@ impl Items {
     ///
     /// # Errors
     /// [`ErrorCode::BadTable`], and what is wrong with it.
-    pub fn mapped(schema: Arc<Schema>, config: &MemcachedPrefix) -> Result<Items, Error> {
+    pub(crate) fn mapped(schema: Arc<Schema>, config: &MemcachedPrefix) -> Result<Items, Error> {
         let wrong = |what: String| Error::new(ErrorCode::BadTable, format!("table `{}` {what}", schema.name));
         let column =
             |name: &str| schema.column_index(name).ok_or_else(|| wrong(format!("has no column `{name}`")));

@@ -157,14 +157,14 @@ impl<'a> Meta<'a> {
     }
 
     /// When what a command makes expires: the last of `N` and `T` says it.
-    pub fn made_exptime(&self) -> i64 {
+    pub(crate) fn made_exptime(&self) -> i64 {
         let last = self.flags().filter(|flag| matches!(flag[0], b'N' | b'T')).last();
         let exptime = if last.is_some_and(|flag| flag[0] == b'T') { self.exptime } else { self.vivify };
         exptime.unwrap_or_default()
     }
 
     /// Whether it asks for what has to be kept in a mark.
-    pub fn needs_mark(&self, verb: MetaVerb) -> bool {
+    pub(crate) fn needs_mark(&self, verb: MetaVerb) -> bool {
         let wins = verb == MetaVerb::Get && (self.vivify.is_some() || self.recache.is_some());
         wins || verb != MetaVerb::Get && (self.invalidate || self.new_unique.is_some())
     }
@@ -269,7 +269,7 @@ impl<'a> Meta<'a> {
     }
 
     /// The key; `decoded` is where it goes if it has to be decoded.
-    pub fn plain_key<'k>(&'k self, decoded: &'k mut Vec<u8>) -> &'k [u8] {
+    pub(crate) fn plain_key<'k>(&'k self, decoded: &'k mut Vec<u8>) -> &'k [u8] {
         if !self.binary {
             return self.key;
         }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use twofold_proto::{
     ids::Version,
-    operation::{ResultCode, ResultRef},
+    result::{ResultCode, ResultRef},
     time::ClusterTime,
 };
 

@@ -1,5 +1,6 @@
 //! Commands on items → operations on their rows.
 
+use twofold_cluster_client::request::Operations;
 use twofold_proto::{
     filter::{Comparison, FilterBuilder},
     ids::Version,
@@ -12,13 +13,13 @@ use twofold_proto::{
     time::ClusterTime,
     value::ValueRef,
 };
+use twofold_sql::privilege::Privileges;
 
 use super::{
     command::Verb,
     item::Items,
     mark::{MARK_MAX, Mark, has_unique},
 };
-use crate::{request::Operations, sql::privilege::Privileges};
 
 /// A row that an operation is on.
 #[derive(Clone, Copy, Debug)]

@@ -1,4 +1,4 @@
-//! Writes of several keys whose replies are known in advance, as [blind transactions](crate::request::Request::BlindTransaction).
+//! Writes of several keys whose replies are known in advance, as [blind transactions](twofold_cluster_client::request::Request::BlindTransaction).
 
 use std::cell::Cell;
 

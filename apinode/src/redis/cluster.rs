@@ -2,9 +2,8 @@
 
 use std::{any::Any, pin::Pin, sync::Arc, time::Duration};
 
+use twofold_cluster_client::request::{Answer, CatalogVersion, Dependency, Request};
 use twofold_proto::{error::Error, format::ClusterVersion, schema::Schema, time::ClusterTime};
-
-use crate::request::{Answer, CatalogVersion, Dependency, Request};
 
 /// A future of one thread.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -6,7 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use twofold_cluster_client::request::{Answer, CatalogVersion, Operations, Options, Request};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::Epoch,
@@ -34,7 +36,6 @@ use super::{
     multikey::checked,
     stop::{Retries, results},
 };
-use crate::request::{Answer, CatalogVersion, Durability, Operations, Options, Request};
 
 /// The tables of a Redis database.
 #[derive(Debug)]
@@ -87,7 +88,6 @@ impl Engine {
     }
 
     /// The same engine, for a frontend with these hooks.
-    #[doc(hidden)]
     pub fn with_hooks(self, hooks: Box<dyn Hooks>) -> Engine {
         Engine { hooks: Some(hooks), ..self }
     }
@@ -234,7 +234,6 @@ impl Engine {
     }
 
     /// Returns true as soon as a single-key read may return 1, or false after a second at the latest.
-    #[doc(hidden)]
     pub async fn wait_until(&self, db: u8, probe: &[&[u8]]) -> Result<bool, Stop> {
         let (probe, mut commands) = (Command::internal(Args::from_slice(probe))?, Vec::new());
         put_command(probe.spec.name, &probe.args[2..], Protocol::Resp2, &mut commands);

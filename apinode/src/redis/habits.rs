@@ -106,13 +106,11 @@ impl Habits {
 
 impl Transaction<'_> {
     /// Says how often the running script will run again in this transaction.
-    #[doc(hidden)]
     pub fn expect_runs(&mut self, count: usize) {
         self.further_runs = count;
     }
 
     /// Locks a key exclusively for a command of a script, or assumes that it is absent if the script's habits suggest so.
-    #[doc(hidden)]
     pub async fn lock_for_script(
         &mut self,
         (db, key): (u8, &[u8]),
@@ -130,7 +128,6 @@ impl Transaction<'_> {
     }
 
     /// Runs a command of a script that [needs a request](Transaction::try_execute), or defers it if its reply is predictable.
-    #[doc(hidden)]
     pub async fn execute_for_script(
         &mut self,
         db: u8,

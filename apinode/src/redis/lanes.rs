@@ -8,6 +8,7 @@ use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 use futures_channel::oneshot;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
+use twofold_cluster_client::request::{Dependency, Operations, Options, Request, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
     operation::LockMode,
@@ -17,7 +18,6 @@ use twofold_proto::{
 use twofold_redis::operation::{Outcome, Program, RESULT_OVERHEAD, Target, Task};
 
 use super::{Engine, Stop, stop::results};
-use crate::request::{Dependency, Operations, Options, Request, Results};
 
 /// The size of a combined write. That many integer replies are within what replicas retain for a failover.
 const COMMANDS_MAX: usize = 1000;

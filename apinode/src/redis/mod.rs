@@ -14,15 +14,12 @@ mod pipeline;
 pub(crate) mod stop;
 pub(crate) mod transaction;
 
-pub use twofold_redis::layout::{DATABASES, INTERNAL};
-
 pub use self::{
     cluster::{Cluster, Pending},
     engine::{Database, Engine, Watch},
     stop::Stop,
     transaction::Transaction,
 };
-#[doc(hidden)]
 pub use self::{
     groups::{Group, Groups, OneThread, Sharing},
     habits::Habits,

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, rc::Rc};
 
 use smallvec::{SmallVec, smallvec};
+use twofold_cluster_client::request::{Isolation, Operations, Options, Request, Results};
 use twofold_proto::{
     error::ErrorCode, format::ClusterVersion, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX,
     wire::Reader,
@@ -21,7 +22,6 @@ use super::{
     stop::{Retries, results},
     transaction::{PROGRAM_BYTES_MAX, RESULTS_BYTES},
 };
-use crate::request::{Isolation, Operations, Options, Request, Results};
 
 /// Pipelined commands that run together, and the keys of a write in one request.
 const BATCH_COMMANDS: usize = 256;
@@ -87,7 +87,6 @@ impl Engine {
     }
 
     /// Like [`Engine::exec`], but reads also see the writes that are in progress when they arrive.
-    #[doc(hidden)]
     pub async fn exec_locking(&self, db: u8, commands: &[Command<'_>], out: &mut Output) -> Result<(), Stop> {
         self.run_atomically(db, commands, Mode::Locking, out).await
     }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use twofold_cluster_client::request::{Answer, Results};
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    failure::Failure,
     wire::Malformed,
 };
 use twofold_redis::fault::Fault;
 
 use super::Cluster;
-use crate::request::{Answer, Failure, Results};
 
 /// No attempt starts later than this after the first failure.
 const PATIENCE_MS: u64 = 10_000;

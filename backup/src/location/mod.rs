@@ -58,7 +58,6 @@ impl Location {
     }
 
     /// Encrypts new files with these keys, and decrypts existing ones.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Location {
         Location { keys: Arc::new(keys), ..self }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_client::find::Found;
+use twofold_client_driver::find::Found;
 use twofold_proto::config::{Address, ClusterConfig};
 use twofold_runtime::{Credentials, thread, uses_unix_socket};
 

@@ -34,7 +34,7 @@ pub mod transactions;
 use std::{fs, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
-use twofold_client::find::Found;
+use twofold_client_driver::find::Found;
 use twofold_proto::config::Address;
 use twofold_runtime::{clock, thread};
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use twofold_apinode::sql::types::SqlType;
 use twofold_client::NewTable;
+use twofold_expr::types::SqlType;
 use twofold_proto::catalog::ColumnDef;
 
 /// Rows of a warehouse at full size.

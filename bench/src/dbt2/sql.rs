@@ -7,7 +7,7 @@ use mysql_async::{
     prelude::{Query as _, Queryable as _},
 };
 use tokio::time::timeout;
-use twofold_apinode::sql::types::SqlType;
+use twofold_expr::types::SqlType;
 use twofold_proto::{config::Address, value::Value};
 
 use super::{

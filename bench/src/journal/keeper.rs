@@ -7,14 +7,14 @@ use std::{
     sync::mpsc::Sender,
 };
 
-use twofold_apinode::request::{Durability, Failure};
 use twofold_proto::{
+    Durability,
     error::{ErrorClass, ErrorCode},
+    failure::Failure,
     filter::Comparison,
     ids::TableId,
-    operation::{
-        Change, Columns, Operation, OperationKind, OperationRef, ResultCode, ResultRef, ReturnedRow,
-    },
+    operation::{Change, Columns, Operation, OperationKind, OperationRef},
+    result::{ResultCode, ResultRef, ReturnedRow},
     row::{RowRef, encode_row},
     schema::{Column, ColumnType, Schema, Table},
     time::{Duration, Time},

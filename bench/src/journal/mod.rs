@@ -14,7 +14,8 @@ use std::{
 
 use clap::Args;
 use serde::Serialize;
-use twofold_client::{embed::Thread, find::wall_clock_offset};
+use twofold_client::embed::Thread;
+use twofold_client_driver::find::wall_clock_offset;
 use twofold_proto::{message::Catalog, schema::Schema, time::Time};
 use twofold_runtime::{Clock, clock};
 

@@ -13,9 +13,10 @@ use std::{
     },
 };
 
-use twofold_apinode::request::{Durability, Failure};
 use twofold_client::embed::{Turn, Workload};
-use twofold_proto::{error::ErrorCode, operation::OperationRef, placement::KeyHash, time::Time};
+use twofold_proto::{
+    Durability, error::ErrorCode, failure::Failure, operation::OperationRef, placement::KeyHash, time::Time,
+};
 
 use crate::{
     keys::Keys,

@@ -5,9 +5,9 @@ use twofold_proto::{
     ids::TableId,
     operation::{
         Assignment, Assignments, BodyRef, Change, LockMode, OperationKind, OperationRef, Projection,
-        ResultCode, ResultRef, ReturnedRow,
     },
     placement::KeyHash,
+    result::{ResultCode, ResultRef, ReturnedRow},
     row::encode_body,
     schema::{Column, ColumnType, Schema, Table},
     value::ValueRef,

@@ -22,7 +22,7 @@ mod tpch;
 use std::{fs, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum as _};
-use twofold_client::find::Found;
+use twofold_client_driver::find::Found;
 use twofold_proto::config::Address;
 use twofold_runtime::Credentials;
 

@@ -13,10 +13,11 @@ use std::{
 };
 
 use tokio::{sync::mpsc, task::LocalSet};
-use twofold_apinode::client::{self, Client};
-use twofold_client::{
-    embed::{self, Load, Say},
-    handle::{Handle, Reply, Submission, Tables},
+use twofold_client::embed::{self, Load, Say};
+use twofold_client_driver::handle::{Handle, Reply, Submission};
+use twofold_cluster_client::{
+    client::{self, Client},
+    tables::Tables,
 };
 use twofold_datanode::{
     disk::{self, ToDisk},
@@ -259,7 +260,7 @@ impl Tasks {
     }
 }
 
-/// A client with programs beside it, as `twofold_client::connect` makes it: what they ask after an answer leaves in the turn that
+/// A client with programs beside it, as `twofold_client_driver::connect` makes it: what they ask after an answer leaves in the turn that
 /// has brought it.
 #[derive(Debug)]
 pub struct Programs {

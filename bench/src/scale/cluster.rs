@@ -2,11 +2,9 @@
 
 use std::{rc::Rc, sync::mpsc::Sender};
 
-use twofold_apinode::client::{Bounds, Client, Setup};
-use twofold_client::{
-    embed::Load,
-    handle::{HandedOut, Handle, SharedTables},
-};
+use twofold_client::embed::Load;
+use twofold_client_driver::handle::{HandedOut, Handle, SharedTables};
+use twofold_cluster_client::client::{Bounds, Client, Setup};
 use twofold_datanode::{
     disk::Word,
     node::{Node, Settings},

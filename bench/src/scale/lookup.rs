@@ -2,9 +2,8 @@
 
 use std::sync::mpsc::channel;
 
-use twofold_apinode::request::Durability;
 use twofold_client::NewTable;
-use twofold_proto::{random::Random, schema::Schema, time::Duration};
+use twofold_proto::{Durability, random::Random, schema::Schema, time::Duration};
 
 use super::{Load, Measured, Series, Size, actor::Said, cluster::Cluster, costs};
 use crate::{

@@ -7,8 +7,8 @@ use std::{
     sync::Arc,
 };
 
-use twofold_apinode::request::{Answer, Operations, RangeStep, Request, Results};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Operations, RangeStep, Request, Results};
 use twofold_proto::{
     catalog::{IndexDef, IndexMethod, TableDef},
     global_index::{self, Equality},
@@ -16,8 +16,9 @@ use twofold_proto::{
     index::EntryRange,
     limits::PARTITIONS,
     message::CatalogChange,
-    operation::{BodyRef, Columns, Operation, OperationKind, Projection, ResultRef},
+    operation::{BodyRef, Columns, Operation, OperationKind, Projection},
     random::Random,
+    result::ResultRef,
     row::encode_row,
     schema::{Column, ColumnType, Index, Schema, Table},
     time::Duration,

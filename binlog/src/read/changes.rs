@@ -10,8 +10,9 @@ use std::{
     rc::Rc,
 };
 
+use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
-use twofold_sql::{bind::TableName, parse::text::quoted, runner::Tables};
+use twofold_sql::{bind::TableName, parse::text::quoted};
 
 use super::rows::{Change, NULL, Row};
 use crate::{

@@ -15,8 +15,9 @@ use std::{
     sync::Arc,
 };
 
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::wire::Reader;
-use twofold_sql::{bind::TableName, runner::Tables};
+use twofold_sql::bind::TableName;
 
 pub use self::{changes::Write, dialect::shown_definition, statement::Definition};
 use self::{
@@ -33,7 +34,7 @@ use crate::{
 };
 
 /// The databases of a server that are never copied.
-pub const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
+pub(crate) const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 /// A flag of MariaDB's GTID event: one statement follows, without a COMMIT.
 const STANDALONE: u8 = 1;
 /// Further ones, for its optional fields.
@@ -43,7 +44,7 @@ const HAS_XID: u8 = 0xc0;
 /// The databases that are followed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// All but the [`SYSTEM_DATABASES`], including those that are created later.
+    /// All but the `SYSTEM_DATABASES`, including those that are created later.
     All,
     /// These.
     Named(BTreeSet<String>),

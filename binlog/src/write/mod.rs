@@ -12,7 +12,6 @@ mod words;
 
 use twofold_proto::mysql_replication::BinaryLog;
 
-#[doc(hidden)]
 pub use self::mariadb::mariadb_text;
 pub use self::{
     audience::{Audience, Recipient},

@@ -9,8 +9,11 @@ use std::{
 };
 
 use rustix::process::{Resource, getrlimit};
-use twofold_mgmnode::status::{self, NodeKind};
-use twofold_proto::{config::ClusterConfig, error::counted};
+use twofold_mgmnode::status;
+use twofold_proto::{
+    config::{ClusterConfig, NodeKind},
+    error::counted,
+};
 use twofold_runtime::memory::{
     cgroup,
     sizing::{self, MIB},

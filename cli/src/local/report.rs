@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use twofold_grpc::{management::ShowResponse, show};
-use twofold_mgmnode::status::{self, NodeKind};
+use twofold_mgmnode::status;
 use twofold_proto::{
-    config::{Address, ClusterConfig, GRPC_PORT, MANAGEMENT_PORT},
+    config::{Address, ClusterConfig, GRPC_PORT, MANAGEMENT_PORT, NodeKind},
     ids::{NodeId, ViewNumber},
 };
 

@@ -12,8 +12,13 @@ use std::{
 
 use tokio::{net::TcpSocket, time::sleep};
 use twofold_grpc::{management::ShowResponse, show};
-use twofold_mgmnode::status::{self, NodeKind};
-use twofold_proto::{config::ClusterConfig, error::ErrorCode, ids::NodeId, sql_profile::SqlProfile};
+use twofold_mgmnode::status;
+use twofold_proto::{
+    config::{ClusterConfig, NodeKind},
+    error::ErrorCode,
+    ids::NodeId,
+    sql_profile::SqlProfile,
+};
 use twofold_runtime::memory::{LIMIT_VARIABLE, limit, sizing::MIB};
 
 use crate::{certs, client::Failure, connect::credentials};

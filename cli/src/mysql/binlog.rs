@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use serde_json::json;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_mysql::{Error, Result, log};
 use twofold_proto::{mysql_replication::LogPoint, way_back::Databases};
 use twofold_runtime::memory::parse_size;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use futures_util::future::LocalBoxFuture;
 use twofold_backup::Observer;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_grpc::v1::{SqlRequest, Value, value::Kind};
 use twofold_mysql::{
     Error, Result,

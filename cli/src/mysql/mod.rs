@@ -6,12 +6,13 @@ mod console;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use twofold_client::handle::Handle;
+use twofold_binlog::read::Scope;
+use twofold_client_driver::handle::Handle;
 use twofold_encryption::Keys;
 use twofold_mysql::{
     Error, Result,
     inbound::{
-        Console as _, Scope,
+        Console as _,
         check::{Exceptions, Level, check},
         cutover::Cutover,
         import::Import,

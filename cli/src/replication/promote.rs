@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_encryption::Keys;
 use twofold_grpc::replication::{Connection, SourceSettings};
 use twofold_proto::error::{Error, ErrorCode};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_encryption::Keys;
 use twofold_grpc::replication::{Connection, SourceSettings, v1::FollowRequest};
 use twofold_proto::{

@@ -1,7 +1,7 @@
 //! Reports a cluster's role and links.
 
 use serde_json::{Value, json};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_encryption::Keys;
 use twofold_grpc::{replication::SourceSettings, show::aligned};
 use twofold_proto::error::Error;

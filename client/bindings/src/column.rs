@@ -2,20 +2,21 @@
 
 use std::borrow::Cow;
 
-use twofold_client::{ColumnType, ValueRef, schema::Schema};
+use twofold_client::{ColumnType, ValueRef};
 use twofold_expr::{
     budget::Kept,
-    declared::type_text,
+    declared::{Declared, type_text},
     expression::{
         Context,
         json::{normal_column, normal_input},
         store::stored_value,
     },
     temporal::{self, DAY},
-    types::{Declared, SqlType},
+    types::SqlType,
     value::{Datum, split_number},
 };
 use twofold_proto::catalog::ColumnDef;
+use twofold_proto::schema::Schema;
 
 use crate::{Error, Result};
 

@@ -6,13 +6,15 @@ use std::{
 };
 
 use smallvec::SmallVec;
-use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef, assemble};
+use twofold_client::{Comparison, Condition, Lock, Operation, ValueRef};
+use twofold_client_driver::assemble;
 use twofold_expr::{
+    declared::{Computed, Declared},
     defaults::{Omitted, clock_for, current_time, updated_columns},
     expression::{Binary, tree::Expr, typing::datum_type},
     program::RowExpressions,
     time_zone::TimeZone,
-    types::{Computed, Declared, SqlType},
+    types::SqlType,
     value::Datum,
 };
 use twofold_proto::{error::counted, limits::REQUEST_OPERATIONS_MAX};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use twofold_client::{ErrorCode, Outcome, ValueRef, assemble};
+use twofold_client::{ErrorCode, Outcome, ValueRef};
+use twofold_client_driver::assemble;
 
 use crate::{Column, Connection, Error, Object, Result, Value};
 

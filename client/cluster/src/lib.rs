@@ -4,5 +4,4 @@ pub mod client;
 pub mod query;
 pub mod request;
 pub mod scan;
-#[doc(hidden)]
 pub mod tables;

@@ -6,12 +6,10 @@ mod dependency;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-pub use twofold_proto::{
-    Durability,
-    failure::{Failure, TransactionToken},
-};
 use twofold_proto::{
+    Durability,
     config::ClusterConfig,
+    failure::{Failure, TransactionToken},
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
     index::EntryRange,
     message::{
@@ -405,14 +403,12 @@ pub trait HandedOut: fmt::Debug + Send {
 
     /// Whether a further result may be buffered for the request with this token, if it is known. The client asks only when more
     /// than half of its limit would be in use.
-    #[doc(hidden)]
     fn admits(&self, _token: Option<u64>, demand: ResultDemand) -> bool {
         demand.fits()
     }
 }
 
 /// A result that needs memory. All sizes are in bytes.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ResultDemand {
     /// Its size.
@@ -511,7 +507,6 @@ impl Results {
     }
 
     /// The failures among the results. This takes constant time if there are none.
-    #[doc(hidden)]
     pub fn failures(&self) -> impl Iterator<Item = &Failure> {
         let slots = if self.has_failure { &self.slots[..] } else { &[] };
         slots.iter().filter_map(|slot| if let Slot::Failed(failure) = slot { Some(&**failure) } else { None })
@@ -525,7 +520,6 @@ impl Results {
     }
 
     /// The results of all operations but the first `count`.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_first(mut self, count: usize) -> Results {
         self.slots.drain(..count);

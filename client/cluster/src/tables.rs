@@ -7,6 +7,7 @@ use twofold_proto::{
     catalog::Definitions,
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::TableId,
     message::Catalog,
     mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
@@ -17,7 +18,7 @@ use twofold_proto::{
     way_back::WAY_BACK_TABLE,
 };
 
-use crate::request::{CatalogVersion, Failure};
+use crate::request::CatalogVersion;
 
 /// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
 pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
@@ -25,7 +26,6 @@ pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
 pub const SOURCES_TABLE: &str = "mysql.replication_sources";
 
 /// Has the time at which SQL created each table.
-#[doc(hidden)]
 pub const CREATION_TIMES_TABLE: &str = "mysql.creation_times";
 
 /// The tables that no frontend can see.
@@ -67,13 +67,11 @@ impl Tables {
     }
 
     /// The tables of the catalog `new`. `old` must equal the catalog of `self`.
-    #[doc(hidden)]
     pub fn updated(&self, begun: u32, old: &Definitions, new: &Definitions) -> Result<Tables, Error> {
         self.updated_under(new.sql_settings(), begun, old, new)
     }
 
     /// The same, under settings that need not be the catalog's.
-    #[doc(hidden)]
     pub fn updated_under(
         &self,
         sql_settings: SqlSettings,
@@ -110,19 +108,16 @@ impl Tables {
     }
 
     /// The number of table definitions in this version, including hidden ones.
-    #[doc(hidden)]
     pub fn held(&self) -> usize {
         self.by_name.len()
     }
 
     /// The number of table definitions that were laid out for this version and for those that it was updated from.
-    #[doc(hidden)]
     pub fn loaded(&self) -> u64 {
         self.loaded
     }
 
     /// The catalog, with the tables that frontends must not see.
-    #[doc(hidden)]
     pub fn definitions(&self) -> &Definitions {
         &self.definitions
     }
@@ -138,19 +133,16 @@ impl Tables {
     }
 
     /// The cluster's `sql_profile`.
-    #[doc(hidden)]
     pub fn sql_settings(&self) -> SqlSettings {
         self.sql_settings
     }
 
     /// The binary log, if it is enabled.
-    #[doc(hidden)]
     pub fn binary_log(&self) -> Option<BinaryLog> {
         self.binary_log
     }
 
     /// Whether some database follows a MySQL server.
-    #[doc(hidden)]
     pub fn has_link_targets(&self) -> bool {
         self.has_link_targets
     }
@@ -194,7 +186,6 @@ impl Tables {
     }
 
     /// Whether there is any stored program.
-    #[doc(hidden)]
     pub fn has_programs(&self) -> bool {
         !self.definitions.programs().is_empty()
     }
@@ -215,7 +206,6 @@ impl Tables {
     }
 
     /// Those of them whose names start with this text.
-    #[doc(hidden)]
     pub fn schemas_with_prefix<'t>(&'t self, prefix: &'t str) -> impl Iterator<Item = &'t Arc<Schema>> {
         let later = self.by_name.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
         let matching =
@@ -265,7 +255,6 @@ impl Tables {
     ///
     /// # Errors
     /// [`ErrorCode::NoSuchTable`] otherwise.
-    #[doc(hidden)]
     pub fn check_not_retired(&self, old: &Schema) -> Result<(), Error> {
         let is_taken = self.by_name.get(&*old.name).is_some_and(|present| present.id != old.id);
         let Some(renamed) = is_taken.then(|| self.with_id(old.id)).flatten() else { return Ok(()) };
@@ -298,7 +287,6 @@ impl Tables {
     ///
     /// # Errors
     /// [`ErrorCode::NoSuchTable`] if the table was dropped meanwhile, or the reason why an index cannot be built.
-    #[doc(hidden)]
     pub fn completed(&self, table: &Schema, change: Awaited<'_>) -> Result<Option<&Arc<Schema>>, Error> {
         let newest = self.table(&table.name)?;
         if newest.id != table.id && self.successor(table).is_none() {

@@ -2,21 +2,25 @@
 //! results, so a row costs no allocation beyond those of its own fields.
 
 use smallvec::SmallVec;
+use twofold_client_driver::{
+    assemble::{TYPICAL_OPERATION_BYTES, check_bytes, check_count, failure_of},
+    handle::{Handle, Held},
+    hashing::{self, Unhashed},
+};
 use twofold_cluster_client::{
     client::LARGE_REQUEST_BYTES_MAX,
-    request::{Failure, Operations, Results},
+    request::{Operations, Results},
 };
 use twofold_proto::{
     error::{self, ErrorCode},
+    failure::Failure,
     ids::TableId,
     key::distribution_hash,
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::NameCheck,
-    operation::{
-        BodyRef, LockMode, OPERATION_HEADER, OperationKind, OperationRef, Projection, Refusal, ResultCode,
-        ResultRef, ReturnedRow,
-    },
+    operation::{BodyRef, LockMode, OPERATION_HEADER, OperationKind, OperationRef, Projection},
     placement::KeyHash,
+    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     value::ValueRef,
@@ -26,9 +30,6 @@ use twofold_proto::{
 use super::TypedTable;
 use crate::{
     Cluster, Error, Record, Table,
-    assemble::{TYPICAL_OPERATION_BYTES, check_bytes, check_count, failure_of},
-    handle::{Handle, Held},
-    hashing::{self, Unhashed},
     record::{Source, Values, Window},
     row::malformed_row,
 };

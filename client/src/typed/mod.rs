@@ -8,11 +8,16 @@ mod window;
 use std::{any::type_name, fmt, marker::PhantomData, sync::Arc};
 
 use smallvec::SmallVec;
+use twofold_client_driver::{
+    assemble::{self, Assembly},
+    draft::Draft,
+};
 use twofold_expr::domain;
 use twofold_proto::{
     error::{self, ErrorCode},
     key::IntegerKey,
-    operation::{OperationKind, Refusal, ResultCode},
+    operation::OperationKind,
+    result::{Refusal, ResultCode},
     row::{RowRef, encode_columns_with, integer_offset},
     schema::Schema,
     value::ValueRef,
@@ -21,8 +26,6 @@ use twofold_proto::{
 use self::window::WindowLayout;
 use crate::{
     Error, Operation, Record, Row, Table,
-    assemble::{self, Assembly},
-    draft::Draft,
     record::{INDIRECT, Source, Values, integer_of},
     row::malformed_row,
 };

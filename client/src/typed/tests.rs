@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_client_driver::assemble::Assembled;
 use twofold_cluster_client::request::{Answer, Results};
 use twofold_proto::{
     ids::TableId,
@@ -12,7 +13,6 @@ use twofold_proto::{
 
 use crate::{
     Column, ColumnType, Error, ErrorCode, Operation, Outcome, Record, Table, Value, ValueRef,
-    assemble::Assembled,
     row::SharedColumns,
     tests::{done, next_batch, test},
 };

@@ -63,7 +63,6 @@ pub struct Feed<H> {
     /// The memory for sorting epochs.
     pub window_bytes: usize,
     /// Whether changes keep their before-images, which they have while the binary log is enabled, and their keyspace events.
-    #[doc(hidden)]
     pub has_before_images: bool,
     /// Whether a table that drops a column is copied again.
     pub(crate) copies_after_drops: bool,
@@ -356,7 +355,6 @@ async fn try_head(host: &impl Host) -> Result<Position, Error> {
 ///
 /// # Errors
 /// As [`Feed::next`].
-#[doc(hidden)]
 pub async fn deleted_large_value(
     host: &impl Host,
     parts: TableId,

@@ -103,7 +103,6 @@ pub(crate) fn stream_result(answer: Answer) -> StreamResult {
 }
 
 /// The configuration and membership view that the client knows.
-#[doc(hidden)]
 pub async fn topology(host: &impl Host) -> Result<Box<Inspected>, Error> {
     match insist(host, Request::Inspect(None)).await? {
         Answer::Inspected(inspected) => Ok(inspected),
@@ -123,7 +122,6 @@ pub async fn catalog(host: &impl Host) -> Result<Arc<Catalog>, Error> {
 }
 
 /// Waits until an epoch is durable. Fails if a system restart has undone it.
-#[doc(hidden)]
 pub async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), Error> {
     let mut retries = Retries::default();
     loop {
@@ -142,7 +140,6 @@ pub async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), Error> 
 ///
 /// `edit` must be idempotent: it runs again after a concurrent change or a lost reply. A change of more than `PATCH_BYTES` takes
 /// several catalog versions.
-#[doc(hidden)]
 pub async fn patch(
     host: &impl Host,
     mut edit: impl FnMut(&mut Catalog) -> Result<(), Error>,
@@ -163,7 +160,6 @@ pub async fn patch(
 }
 
 /// Like [`catalog`], but first makes sure that it has an identity and a first table ID.
-#[doc(hidden)]
 pub async fn initialized_catalog(host: &impl Host) -> Result<Arc<Catalog>, Error> {
     if catalog(host).await?.identity == 0 {
         patch(host, |_| Ok(())).await?;

@@ -12,7 +12,6 @@
 //! | [`host`], [`rows`] | Requests with retries |
 
 pub mod backups;
-mod compat;
 mod copy;
 mod erasure;
 mod event;

@@ -26,7 +26,6 @@ use twofold_proto::{
 };
 
 use self::foreign_keys::{Crossing, Hold};
-#[doc(hidden)]
 pub use self::renaming::{Relocate, Renaming};
 use crate::{
     Event,
@@ -194,7 +193,6 @@ impl<H: Host> Restore<H> {
     ///
     /// # Errors
     /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen table is not in `source`.
-    #[doc(hidden)]
     pub async fn begin_as(
         host: H,
         source: &Catalog,

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::{
-    Answer, Begin, Durability, End, Isolation, Locking, Operations, Options, RangeStep, Request, Results,
-    Scope, Statement,
+    Answer, Begin, End, Isolation, Locking, Operations, Options, RangeStep, Request, Results, Scope,
+    Statement,
 };
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     ids::Epoch,
     index::EntryRange,
     key::{distribution_hash, encode_key},
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CatalogChange, Image, Outcome, Status},
-    operation::{
-        BodyRef, LockMode, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow, WHOLE_ROW_BODY,
-    },
+    operation::{BodyRef, LockMode, Operation, OperationKind, OperationRef, WHOLE_ROW_BODY},
+    result::{ResultRef, ReturnedRow},
     row::{RowRef, encode_row},
     schema::{Schema, Table},
     value::{Value, ValueRef},
@@ -111,7 +111,6 @@ pub async fn read_all(host: &impl Host, name: &str) -> Result<Vec<Vec<Value>>, E
 ///
 /// # Errors
 /// If the cluster stays unavailable.
-#[doc(hidden)]
 pub async fn read(
     host: &impl Host,
     schema: &Schema,
@@ -134,7 +133,6 @@ pub async fn read(
 ///
 /// # Errors
 /// If the key does not fit the table.
-#[doc(hidden)]
 pub fn operation(schema: &Schema, kind: OperationKind, key: &[ValueRef<'_>]) -> Result<Operation, Error> {
     let mut encoded = Vec::new();
     encode_key(schema, key, &mut encoded).map_err(|refusal| refusal.error(schema, None))?;

@@ -26,7 +26,7 @@ pub use self::{
 use crate::{Event, Feed, Host, Position, Start, host::unexpected};
 
 /// The databases and tables that one subscription can name.
-pub const NAMES_MAX: usize = 1000;
+pub(crate) const NAMES_MAX: usize = 1000;
 
 /// Decides by a table's name whether the subscriber may read it. The result for a name must not change.
 pub type MayRead = Arc<dyn Fn(&str) -> bool + Send + Sync>;

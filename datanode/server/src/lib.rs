@@ -1,8 +1,7 @@
 //! The data node's program. It is two processes: the angel, which the operator starts, and the node, which the angel starts and
 //! restarts.
 //!
-//! This is a library only so that `twofold-apinode` can run a data node beside its frontends. It is not a stable interface.
-#![doc(hidden)]
+//! This is a library only so that `twofold-apinode` can run a data node beside its frontends.
 
 mod angel;
 mod arguments;

@@ -26,7 +26,7 @@ impl Share {
     }
 
     /// The limit of the frontends, if there are any and the process has one.
-    pub fn of_frontends(self) -> Option<Limit> {
+    pub(crate) fn of_frontends(self) -> Option<Limit> {
         Some(memory::limit().ok()??.split(self.frontends?).0)
     }
 
@@ -53,7 +53,7 @@ impl Share {
     }
 
     /// Returns `config` with `transaction_memory` and `snapshot_memory` lowered to fit in the current limit, or `None` if they fit.
-    pub fn lower_budgets(self, config: &ClusterConfig, data_memory: u64) -> Option<ClusterConfig> {
+    pub(crate) fn lower_budgets(self, config: &ClusterConfig, data_memory: u64) -> Option<ClusterConfig> {
         let limit = self.limit().ok()??;
         let (transactions, snapshots) =
             sizing::transaction_and_snapshot_memory_max(limit.bytes, data_memory, self.workers);

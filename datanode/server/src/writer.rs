@@ -71,7 +71,7 @@ impl Writer {
     ///
     /// # Errors
     /// What the system says.
-    pub fn create_zeros(&mut self, path: &Path, bytes: usize) -> io::Result<()> {
+    pub(crate) fn create_zeros(&mut self, path: &Path, bytes: usize) -> io::Result<()> {
         let file = Target::new(path, File::create(path)?);
         let (mut left, mut are_zeros) = (bytes, false);
         self.write(&file, 0, |piece| {
@@ -90,7 +90,7 @@ impl Writer {
     ///
     /// # Errors
     /// What the system says.
-    pub fn write_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
         self.write(&Target::open(path)?, offset, pieces_of(bytes))
     }
 
@@ -99,7 +99,7 @@ impl Writer {
     ///
     /// # Errors
     /// What the system says.
-    pub fn write_through(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_through(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
         let (path, file) = match self.current.take().filter(|(current, _)| current == path) {
             Some(current) => current,
             None => (path.into(), Target::open(path)?),

@@ -9,7 +9,6 @@ use twofold_storage::disk::catalog_log::Base;
 use super::Request;
 
 /// The file of the catalog log.
-#[doc(hidden)]
 pub const CATALOG_LOG: &str = "catalog-log";
 
 /// The log may grow to the size of its manifest, or to this. Rewriting the manifest thus at most doubles the bytes written.

@@ -43,7 +43,6 @@ use twofold_storage::disk::{manifest::Manifest, redo::Position};
 use self::{
     catalog::StoredCatalog, checkpoint::Checkpoints, load::Load, log::Log, open::Open, stream::Retained,
 };
-#[doc(hidden)]
 pub use catalog::CATALOG_LOG;
 pub use row_files::{
     FromRowFiles, RowRead, RowReadResult, Space, ToRowFiles, row_file_name, row_file_number,
@@ -166,7 +165,7 @@ impl Horizon {
     }
 
     /// Whether what was committed in this epoch stays.
-    pub fn keeps(&self, epoch: Epoch) -> bool {
+    pub(crate) fn keeps(&self, epoch: Epoch) -> bool {
         epoch <= self.limit && self.view.keeps(epoch)
     }
 }
@@ -545,7 +544,6 @@ impl Disk {
     }
 
     /// Like a step with [`ToDisk::Remember`], without a copy of the catalog.
-    #[doc(hidden)]
     pub fn remember(&mut self, now: Time, view: &View, catalog: Definitions, effects: &mut Vec<Effect>) {
         if matches!(self.stage, Stage::Failed) {
             return;

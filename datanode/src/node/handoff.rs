@@ -12,7 +12,6 @@ use super::{Effect, Node};
 use crate::{disk::ToDisk, local::ToWorker};
 
 /// Output that [`Effect`] cannot express, or only with a copy of the whole catalog.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub enum Handoff {
     /// For [`Worker::adopt_definitions`](crate::worker::Worker::adopt_definitions).
@@ -25,14 +24,12 @@ pub enum Handoff {
 
 impl Node {
     /// The same node for a driver that calls [`Node::take_handoffs`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_handoffs(self) -> Node {
         Node { handoffs: Some(Vec::new()), ..self }
     }
 
     /// What the driver must deliver after the effects of a step, through the same queues.
-    #[doc(hidden)]
     pub fn take_handoffs(&mut self) -> Vec<Handoff> {
         self.handoffs.as_mut().map(std::mem::take).unwrap_or_default()
     }

@@ -305,7 +305,6 @@ impl Node {
     }
 
     /// The same node, with this API node in its process.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_frontends(self, frontends: Option<NodeId>) -> Node {
         Node { frontends, ..self }

@@ -57,7 +57,6 @@ use crate::{
     disk::ToDisk,
     local::{FromWorker, Signal, ToWorker, Word},
 };
-#[doc(hidden)]
 pub use handoff::Handoff;
 
 /// What happens to a node.
@@ -241,7 +240,6 @@ impl Node {
 
     /// Lets the driver excuse late workers that are only slow. `stuck_for` returns for how long one has run without progress, or `None`
     /// if all of its silence counts.
-    #[doc(hidden)]
     pub fn excuse_late_workers(&mut self, mut stuck_for: impl FnMut(WorkerId) -> Option<Duration>) {
         for worker in self.workers.late().collect::<Vec<_>>() {
             if let Some(span) = stuck_for(worker) {
@@ -338,7 +336,6 @@ impl Node {
     }
 
     /// Like a step with [`Input::Worker`].
-    #[doc(hidden)]
     pub fn on_signal(&mut self, now: Time, worker: WorkerId, signal: Signal, effects: &mut Vec<Effect>) {
         match signal {
             _ if self.has_ended() => {}

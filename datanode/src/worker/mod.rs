@@ -55,7 +55,7 @@ use twofold_proto::{
     error::Error,
     figure::Figure,
     format::ClusterVersion,
-    ids::{Endpoint, Epoch, Incarnation, PartitionId},
+    ids::{Endpoint, Incarnation, PartitionId},
     link::Hello,
     links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
@@ -213,11 +213,6 @@ impl Worker {
         self.cx.tables.catalog_version()
     }
 
-    /// The newest epoch that it knows to be complete.
-    pub fn complete_epoch(&self) -> Epoch {
-        self.cx.complete
-    }
-
     /// Whether nothing is under way: no loading, transaction, lock, write set, question, copy or snapshot. For the simulator.
     pub fn is_idle(&self) -> bool {
         self.redo.is_loaded()
@@ -337,7 +332,6 @@ impl Worker {
 
 impl Worker {
     /// The same worker for a driver that calls [`Worker::take_signal`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_signals(mut self) -> Worker {
         self.cx.signals = Some(Default::default());
@@ -345,7 +339,6 @@ impl Worker {
     }
 
     /// The same worker, sharing its epoch with the other workers of its node. Snapshots rely on that to show commits in their order.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_node_epoch(mut self, epoch: Arc<dyn NodeEpoch>) -> Worker {
         self.cx.commit_order = CommitOrder::new(epoch);
@@ -353,14 +346,12 @@ impl Worker {
     }
 
     /// What the driver must deliver to [`Node::on_signal`](crate::node::Node::on_signal) after the effects of a step, through the same queue.
-    #[doc(hidden)]
     #[inline]
     pub fn take_signal(&mut self) -> Option<crate::local::Signal> {
         self.cx.signals.as_mut()?.pop_front()
     }
 
     /// Like a step with [`ToWorker::Catalog`], without a comparison of every table.
-    #[doc(hidden)]
     pub fn adopt_definitions(&mut self, now: Time, catalog: &Definitions, effects: &mut Vec<Effect>) {
         self.begin_step(now, effects);
         self.adopt_catalog(catalog);

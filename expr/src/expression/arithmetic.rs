@@ -21,7 +21,12 @@ pub(crate) fn out_of_range(sql_type: &str, operation: impl Display) -> SqlError 
 ///
 /// # Errors
 /// 1690 if the result does not fit its type, and warnings that are errors in this context.
-pub fn calculate(operator: Binary, a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
+pub(crate) fn calculate(
+    operator: Binary,
+    a: &Datum,
+    b: &Datum,
+    context: &Context<'_>,
+) -> Result<Datum, SqlError> {
     let is_integer = |datum: &Datum| matches!(datum, Datum::Int(_) | Datum::UInt(_));
     let is_approximate = |datum: &Datum| datum.is_string() || matches!(datum, Datum::Double(_));
     let unsigned =

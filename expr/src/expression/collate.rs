@@ -39,7 +39,6 @@ impl Context<'_> {
     }
 
     /// Runs `evaluate` with another collation.
-    #[doc(hidden)]
     #[inline]
     pub fn with_collator<T>(&self, collator: Collator, evaluate: impl FnOnce() -> T) -> T {
         let outer = (self.collation.replace(collator.base()), self.collator.replace(collator));

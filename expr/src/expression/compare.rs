@@ -2,9 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::Context;
 use super::convert::to_compared_time;
-pub use super::convert::{to_float, to_time};
+use super::{Context, convert::to_float};
 use crate::{error::SqlError, temporal, value::Datum};
 
 /// Compares two values; `None` if either is NULL.

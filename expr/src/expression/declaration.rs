@@ -11,11 +11,7 @@ use super::{
     store::stored_value,
     tree::Expr,
 };
-use crate::{
-    error::SqlError,
-    types::{NumberFormat, SqlType},
-    value::Datum,
-};
+use crate::{declared::NumberFormat, error::SqlError, types::SqlType, value::Datum};
 
 /// The type of a variable or result.
 #[derive(Clone, PartialEq, Debug)]

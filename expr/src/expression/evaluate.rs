@@ -2,12 +2,9 @@
 
 use std::cmp::Ordering;
 
-pub use super::convert::as_type;
-#[doc(hidden)]
-pub use super::pattern::matches_pattern;
 use super::{
     Binary, Context, Function, GivenValue, Unary, arithmetic, cast::cast, common_type, compare::compare,
-    predicate::truth, time, tree::Expr,
+    convert::as_type, predicate::truth, time, tree::Expr,
 };
 use crate::{error::SqlError, key::Fold, types::SqlType, value::Datum};
 
@@ -196,7 +193,6 @@ fn branch<'e>(
 }
 
 /// Whether BETWEEN compares strings among its operands as numbers, since another one is a number.
-#[doc(hidden)]
 pub fn is_numeric_between(of: &Expr, bounds: &(Expr, Expr), context: &Context<'_>) -> bool {
     let types = [of, &bounds.0, &bounds.1].map(|operand| operand.sql_type(context.parameters));
     let is_string = |sql_type: &SqlType| sql_type.is_text() || sql_type.is_binary();

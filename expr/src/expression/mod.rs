@@ -2,34 +2,30 @@
 
 pub mod arithmetic;
 mod binding;
-mod cast;
+pub mod cast;
 mod collate;
 pub mod compare;
 pub mod convert;
-#[doc(hidden)]
 pub mod declaration;
 pub mod evaluate;
 pub mod function;
 pub mod json;
 mod long_list;
-#[doc(hidden)]
 pub mod named_function;
 mod numeric;
-pub(crate) mod pattern;
+pub mod pattern;
 mod predicate;
 mod regex_engine;
 pub mod set;
 mod small;
 pub mod store;
 pub mod stored_call;
-mod string;
+pub mod string;
 mod time;
-#[doc(hidden)]
 pub mod tree;
 pub mod typing;
 pub mod user_lock;
 pub mod variable;
-#[doc(hidden)]
 pub mod vector;
 mod xml;
 
@@ -259,7 +255,6 @@ pub struct Context<'a> {
     /// The session's time zone, in which TIMESTAMP values are stored and shown.
     pub time_zone: TimeZone,
     /// A running statement's full-text searches.
-    #[doc(hidden)]
     pub searches: crate::search::Searches,
     /// The collator whose base is `collation`.
     collator: Cell<Collator>,
@@ -274,7 +269,6 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// Forgets the assignments to user variables and the random numbers of a failed attempt at the statement.
-    #[doc(hidden)]
     pub fn restart(&self) {
         self.variables.map(RefCell::take);
         self.generators.inspect(|generators| generators.restart());
@@ -366,7 +360,6 @@ impl<'a> Context<'a> {
     }
 
     /// The values that an operand has to be one of.
-    #[doc(hidden)]
     pub fn given_set(&self, expr: &tree::Expr) -> Option<&Set> {
         let tree::Expr::Among(quantified, index) = expr else { return None };
         match self.given.get(*index) {

@@ -4,12 +4,12 @@ use std::{cmp::Ordering, sync::Arc};
 
 use super::{
     Binary, Context, Unary,
-    compare::{compare, to_float},
+    compare::compare,
     evaluate::{holds, is_numeric_between},
     long_list, pattern,
     tree::Expr,
 };
-use crate::{error::SqlError, value::Datum};
+use crate::{error::SqlError, expression::convert::to_float, value::Datum};
 
 /// `None` is NULL.
 type Truth = Result<Option<bool>, SqlError>;

@@ -48,7 +48,7 @@ impl Class {
 
 /// A value in the order in which rows are sorted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Sorted(pub Datum);
+pub(crate) struct Sorted(pub Datum);
 
 impl Ord for Sorted {
     fn cmp(&self, other: &Sorted) -> Ordering {
@@ -120,7 +120,6 @@ pub struct Set {
 
 impl Set {
     /// A set without values, whose texts compare under this collation.
-    #[doc(hidden)]
     pub fn with_collator(kept: Kept, collation: Collator) -> Set {
         Set {
             values: Vec::new(),
@@ -204,7 +203,6 @@ impl Set {
     ///
     /// # Errors
     /// Those of comparisons.
-    #[doc(hidden)]
     pub fn answer(
         &self,
         value: &Datum,
@@ -245,7 +243,6 @@ impl Quantified {
 ///
 /// # Errors
 /// Those of comparisons.
-#[doc(hidden)]
 pub fn any_decides<'v>(
     value: &Datum,
     quantified: &Quantified,

@@ -8,17 +8,18 @@ use twofold_proto::{
     value::Value,
 };
 
-pub use super::cast::cast;
 use super::{
     Context, Level,
+    cast::cast,
     convert::{escaped, hex_number, read_date, read_span, to_year},
 };
 use crate::{
     charset::Charset,
+    declared::NumberFormat,
     error::{Code, SqlError, codes},
     sql_mode::SqlMode,
     temporal,
-    types::{NumberFormat, SqlType},
+    types::SqlType,
     value::{Datum, double_text_within, split_number},
     wide::Wide,
 };
@@ -28,7 +29,6 @@ use crate::{
 ///
 /// # Errors
 /// 1048, 1264, 1265, 1292, 1366, 1406, 3140 or 3144, by what is wrong.
-#[doc(hidden)]
 pub fn stored_value(
     datum: &Datum,
     column: &ColumnDef,
@@ -90,7 +90,6 @@ pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>)
 ///
 /// # Errors
 /// `error` if the statement does not have IGNORE.
-#[doc(hidden)]
 pub fn value_for_missing(
     error: SqlError,
     column: &ColumnDef,
@@ -110,7 +109,6 @@ pub fn value_for_missing(
 ///
 /// # Errors
 /// 1235 for a date, if the cluster cannot store zero dates yet.
-#[doc(hidden)]
 pub fn implicit_value(
     column: &ColumnDef,
     sql_type: SqlType,
@@ -127,11 +125,9 @@ pub fn implicit_value(
 }
 
 /// The [`position`] of an ENUM's empty value, in a spelling that is unlikely to be a member.
-#[doc(hidden)]
 pub const POSITION_ZERO: &str = "+0000";
 
 /// The position in an ENUM for which a text stands, if it is not a member.
-#[doc(hidden)]
 pub fn position(text: &str) -> Option<usize> {
     let text = text.trim_end_matches(' ');
     text.trim_start().parse().ok().filter(|_| text.len() <= 5)

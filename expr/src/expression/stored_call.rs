@@ -24,7 +24,6 @@ pub struct Request {
 }
 
 /// The view whose query contains a call.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub struct CallingView {
     /// The catalog name of the outermost view around the call, which errors name.
@@ -34,9 +33,9 @@ pub struct CallingView {
 }
 
 /// The subject of an [`Awaited`] call.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub enum Callee {
+    /// A stored function.
     Stored(ProgramKey),
     /// SLEEP, GET_LOCK or one of its relatives, in a statement that uses tables.
     UserLock(Function),
@@ -52,11 +51,13 @@ impl Callee {
 }
 
 /// A call that the executor waits for.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub struct Awaited {
+    /// The function.
     pub callee: Callee,
+    /// The type of its result.
     pub returns: SqlType,
+    /// The view whose query has the call, if any.
     pub view: Option<CallingView>,
 }
 
@@ -77,7 +78,6 @@ pub struct Calls {
 
 impl Calls {
     /// Takes the call at which evaluation has stopped, its view and its arguments.
-    #[doc(hidden)]
     pub fn take_pending(&mut self) -> Option<(Callee, Option<CallingView>, Vec<Datum>)> {
         match self.pending.take() {
             Some(Request { key, arguments }) => Some((Callee::Stored(key), self.view.take(), arguments)),
@@ -93,7 +93,6 @@ impl Calls {
     }
 
     /// Like [`Calls::answer`], for any call.
-    #[doc(hidden)]
     pub fn complete(&mut self, callee: Callee, value: Datum) {
         self.results.truncate(self.used);
         self.results.push((callee, value));

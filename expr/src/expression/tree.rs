@@ -234,17 +234,6 @@ impl Expr {
         replaced(self.clone(), place).unwrap_or(Expr::NULL)
     }
 
-    /// Those parts of which all have to hold that read columns before this one alone.
-    pub fn without_columns_from(&self, end: usize) -> Option<Expr> {
-        let is_before = |part: &&Expr| {
-            let mut before = true;
-            part.each_column(&mut |column| before &= column < end);
-            before
-        };
-        let mut parts: Vec<Expr> = self.conjuncts().iter().filter(is_before).cloned().collect();
-        if parts.len() > 1 { Some(Expr::All(parts)) } else { parts.pop() }
-    }
-
     /// Whether it reads no column and is not [volatile](Expr::is_volatile).
     pub fn is_constant(&self) -> bool {
         let mut constant = match self {

@@ -111,7 +111,6 @@ impl Expr {
 }
 
 /// The type of an expression that returns one of `alternatives`.
-#[doc(hidden)]
 pub fn type_of_alternatives<'e>(alternatives: impl IntoIterator<Item = &'e Expr>) -> SqlType {
     merged(alternatives, &[]).sql_type
 }
@@ -157,7 +156,7 @@ pub fn decimal_type(integer_digits: u8, scale: u8) -> SqlType {
 }
 
 /// The type of a computed string of at most `length` characters, or bytes if it is `binary`.
-pub fn string_type(length: u32, binary: bool) -> SqlType {
+pub(crate) fn string_type(length: u32, binary: bool) -> SqlType {
     match binary {
         true if length > VARCHAR_BYTES_MAX => SqlType::Blob(length),
         true => SqlType::Varbinary(length),
@@ -193,7 +192,7 @@ pub fn integer_digits(sql_type: SqlType) -> Option<u8> {
 }
 
 /// Fractional digits when a value is used as a time or a number of seconds.
-pub fn second_digits(sql_type: SqlType) -> u8 {
+pub(crate) fn second_digits(sql_type: SqlType) -> u8 {
     match sql_type {
         SqlType::Null => 0,
         exact if integer_digits(exact).is_some() => exact.decimals().min(6),
@@ -202,7 +201,6 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
 }
 
 /// Fractional digits when `expr`, of type `of`, is read as a DATETIME. A string literal has as many as were written.
-#[doc(hidden)]
 pub fn second_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     let date = literal.as_ref().and_then(read_date).filter(|read| !read.value.is_beyond_month());
@@ -210,8 +208,7 @@ pub fn second_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
 }
 
 /// Likewise when it is read as a TIME.
-#[doc(hidden)]
-pub fn time_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
+pub(crate) fn time_digits_of(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     let Some(text) = literal.filter(|text| read_span(text).is_some()).map(|text| text.text()) else {
         return unwritten_digits(expr, of);

@@ -23,7 +23,7 @@ use crate::{
 /// The most characters in a lock's name.
 pub const NAME_MAX: usize = 64;
 /// The most calls in one statement. Each costs another evaluation of the statement.
-pub const CALLS_MAX: usize = 1024;
+pub(crate) const CALLS_MAX: usize = 1024;
 
 /// What a call asks for. Names are in lower case.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,7 +96,6 @@ pub(super) fn call(&Call { function, values, context, .. }: &Call<'_>) -> Result
 }
 
 /// Turns a call into one that the executor waits for each time that it is evaluated.
-#[doc(hidden)]
 pub fn call_per_row(call: Expr) -> Expr {
     let returns = call.bound_type();
     match call {
@@ -109,7 +108,6 @@ pub fn call_per_row(call: Expr) -> Expr {
 }
 
 /// What a call with these arguments asks for.
-#[doc(hidden)]
 pub fn request(function: Function, arguments: &[Datum], context: &Context<'_>) -> Result<Request, SqlError> {
     Ok(match (function, arguments) {
         (Function::GetLock, [lock, timeout]) => {

@@ -55,13 +55,11 @@ pub fn metric_named(name: &str) -> Result<Metric, SqlError> {
 
 impl Expr {
     /// The distance of two vectors.
-    #[doc(hidden)]
     pub fn distance(metric: Metric, a: Expr, b: Expr) -> Expr {
         FUNCTIONS[DISTANCES[metric as usize].1].call(vec![a, b])
     }
 
     /// If it is the distance of a column from a constant vector: the metric, the column and the vector.
-    #[doc(hidden)]
     pub fn as_distance(&self) -> Option<(Metric, usize, &[u8])> {
         let Expr::Named(function, arguments) = self else { return None };
         let (metric, _) = DISTANCES.into_iter().find(|(_, at)| FUNCTIONS[*at] == **function)?;

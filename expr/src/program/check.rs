@@ -37,13 +37,8 @@ impl Program {
         self.costs().map(drop)
     }
 
-    /// Like [`Program::check`], and also whether no row that its tables can hold would be too expensive for it.
-    /// Half of the allowed cost is left for key filters and sort keys.
-    pub fn suits_any_row(&self) -> bool {
-        self.suits_any_row_at(ClusterVersion::NEWEST)
-    }
-
-    /// Like [`Program::suits_any_row`], for the workers of a cluster of this version.
+    /// Like [`Program::check`], and also whether no row that its tables can hold would be too expensive for the workers of a cluster
+    /// of this version. Half of the allowed cost is left for key filters and sort keys.
     pub fn suits_any_row_at(&self, version: ClusterVersion) -> bool {
         let mut longest = longest_string(self.columns.iter().map(|(_, sql_type)| *sql_type));
         for join in &self.joins {
@@ -62,7 +57,7 @@ impl Program {
             .is_ok_and(|costs| costs.version <= Some(version) && costs.total.at(longest) <= COST_MAX / 2)
     }
 
-    /// Whether a program that only returns columns of these types would [suit any row](Program::suits_any_row).
+    /// Whether a program that only returns columns of these types would [suit any row](Program::suits_any_row_at).
     pub fn can_return(types: impl Iterator<Item = SqlType> + Clone) -> bool {
         let strings = types.clone().filter(|sql_type| sql_type.is_string()).count();
         (strings * longest_string(types)) as u64 <= COST_MAX / 4

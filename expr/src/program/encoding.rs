@@ -43,14 +43,12 @@ impl Program {
 
     /// Like [`Program::encode`], for a scan that also omits the rows that have expired by `now`. A worker's own time
     /// advances only with each epoch. Requires cluster version 14.
-    #[doc(hidden)]
     pub fn encode_with_time(&self, now: ClusterTime, out: &mut Vec<u8>) {
         self.encode(out);
         out.put_u64(now.0);
     }
 
     /// Like [`Program::encode`], for a scan of a search index. Requires cluster version 21.
-    #[doc(hidden)]
     pub fn encode_with_search(&self, search: &Search, out: &mut Vec<u8>) {
         self.encode_with_time(ClusterTime::default(), out);
         search.encode(out);
@@ -68,7 +66,6 @@ impl Program {
     }
 
     /// Like [`Program::decode`], but also reads what [`Program::encode_with_time`] and [`Program::encode_with_search`] write.
-    #[doc(hidden)]
     pub fn decode_whole(bytes: &[u8]) -> Result<(Program, Option<ClusterTime>, Option<Search>), Malformed> {
         if bytes.len() > PROGRAM_BYTES_MAX {
             return Err(Malformed("program: too long"));

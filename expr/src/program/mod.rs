@@ -9,29 +9,24 @@
 pub(crate) mod call_codec;
 mod check;
 mod condition;
-#[doc(hidden)]
 pub mod cost;
 mod encoding;
 pub(crate) mod expr_codec;
 mod prepared;
 mod reply;
-#[doc(hidden)]
 pub mod routine;
 mod row_check;
 mod row_expressions;
 mod run;
 mod sink;
-#[doc(hidden)]
 pub mod skip;
 mod source;
 mod stored_test;
 #[cfg(test)]
 mod tests;
 mod text_test;
-#[doc(hidden)]
 pub mod tree;
 
-#[doc(hidden)]
 pub use self::row_expressions::RowExpressions;
 pub use self::{
     prepared::Prepared,

@@ -103,7 +103,6 @@ impl Prepared {
     ///
     /// # Errors
     /// If the program fails [`Program::check`] or does not fit the schemas.
-    #[doc(hidden)]
     pub fn compile<'s>(
         program: Program,
         schema: &Schema,
@@ -129,7 +128,6 @@ impl Prepared {
     }
 
     /// The program.
-    #[doc(hidden)]
     pub fn source(&self) -> &Program {
         &self.program
     }

@@ -44,7 +44,7 @@ impl Reply {
     }
 
     /// Appends the reply of a step that failed.
-    pub fn encode_error(error: &SqlError, out: &mut Vec<u8>) {
+    pub(crate) fn encode_error(error: &SqlError, out: &mut Vec<u8>) {
         out.put_u8(ERROR);
         put_error(error, out);
     }

@@ -57,7 +57,6 @@ impl RowCheck {
 
     /// Encodes a condition on a table's columns for the workers of this cluster version; `None` if the time that it takes is not
     /// bounded by the size of the row.
-    #[doc(hidden)]
     pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
         if crate::expression::pattern::backtracks(condition) {
             return None;
@@ -126,14 +125,12 @@ impl RowCheck {
     }
 
     /// Fails if the row violates `check`, whose condition this is.
-    #[doc(hidden)]
     pub fn enforce(&self, check: &Check, row: &RowRef<'_>) -> Result<(), Error> {
         let is_violated = self.is_violated(row).map_err(|error| RowCheck::failure(check, &error.text))?;
         if is_violated { Err(check.violation()) } else { Ok(()) }
     }
 
     /// The error of a constraint that cannot be evaluated.
-    #[doc(hidden)]
     pub fn failure(check: &Check, reason: &dyn std::fmt::Display) -> Error {
         Error::new(
             ErrorCode::CheckViolated,

@@ -197,13 +197,11 @@ impl<'p> Runner<'p> {
     }
 
     /// If the output is the first rows of an order: the first key that a row must reach, once that is known and a DOUBLE.
-    #[doc(hidden)]
     pub fn last_score(&self) -> Option<f64> {
         if let Sink::Top(top) = &self.sink { top.last_score() } else { None }
     }
 
     /// Whether a row cannot be among those rows, if its first key is no better than `score`. This spares evaluating that key.
-    #[doc(hidden)]
     pub fn is_outranked(&mut self, stored: &RowRef<'_>, score: f64) -> bool {
         let Sink::Top(top) = &self.sink else { return false };
         match (top.compare_score(score), &self.prepared.tie_loads) {
@@ -215,7 +213,6 @@ impl<'p> Runner<'p> {
     }
 
     /// Makes MATCH return a score that an index has computed for the next rows.
-    #[doc(hidden)]
     pub fn assume_score(&mut self, score: Option<f32>) {
         self.context.searches.assumed = score;
     }

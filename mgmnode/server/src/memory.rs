@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use tokio::{task::JoinSet, time::timeout};
-use twofold_mgmnode::{
-    config,
-    status::{self, NodeKind},
-};
+use twofold_mgmnode::{config, status};
 use twofold_proto::{
-    config::ClusterConfig,
+    config::{ClusterConfig, NodeKind},
     error::{Error, ErrorCode},
 };
 use twofold_runtime::{Credentials, memory::sizing::MIB, scrape};

@@ -21,10 +21,10 @@ use twofold_mgmnode::{
     events::Entry,
     node::{AdminCommand, AdminReply},
     register::SystemRestart,
-    status::{self, NodeKind, NodeState, NodeStatus},
+    status::{self, NodeState, NodeStatus},
 };
 use twofold_proto::{
-    config::{Address, ClusterConfig},
+    config::{Address, ClusterConfig, NodeKind},
     error::{Error, ErrorCode},
     ids::NodeId,
 };

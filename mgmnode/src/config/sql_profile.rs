@@ -17,7 +17,6 @@ const WANTED: &str = "it must be \"innodb\" or \"twofold\"";
 ///
 /// # Errors
 /// If there is no such profile.
-#[doc(hidden)]
 pub fn parse_profile(value: &str) -> Result<SqlProfile, String> {
     SqlProfile::from_name(value.trim_matches('"'))
         .ok_or_else(|| format!("`{SQL_PROFILE}` is {value}; {WANTED}"))
@@ -32,7 +31,6 @@ pub(crate) fn in_effect(config: &ClusterConfig, sql: SqlSettings) -> ClusterConf
 
 /// Like [`write`](super::write), with the profile. A setting that `sql` does not give is a comment, because as a line of a file
 /// it would override the profile.
-#[doc(hidden)]
 pub fn write_with_sql(config: &ClusterConfig, sql: SqlSettings, source: impl Fn(&str) -> String) -> String {
     let profile = (SQL_PROFILE, format!("\"{}\"", sql.profile.name()));
     let is_given = |key: &str| match key {

@@ -226,10 +226,13 @@ fn recordings_of_every_version_decode() {
 }
 
 #[test]
-#[expect(deprecated, reason = "the released encoder writes that version")]
 fn version_3_is_written_exactly_as_release_0_1_0_wrote_it() {
     let mut written = vec![register().encode()];
-    written.extend(proposals().iter().map(Proposal::encode));
+    written.extend(
+        proposals().iter().map(|proposal| {
+            twofold_proto::format::encode(twofold_proto::format::ClusterVersion::V3, proposal)
+        }),
+    );
     assert_eq!(written, recorded(V3));
 }
 

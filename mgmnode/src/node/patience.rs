@@ -61,7 +61,6 @@ impl Patience {
 
 impl ManagementNode {
     /// The same node with a failure timeout that never grows, for simulations that rely on timely evictions.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_fixed_failure_timeout(mut self) -> ManagementNode {
         self.patience.is_fixed = true;

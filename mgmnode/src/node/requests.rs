@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     catalog::{CatalogTable, Purpose},
-    config::Address,
+    config::{Address, NodeKind},
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Endpoint, Incarnation, NodeId},
@@ -25,7 +25,7 @@ use crate::{
     events::{Entry, Event},
     nodes::{NodeChange, Revision},
     register::{COMMAND_BYTES_MAX, Command, Origin},
-    status::{NodeKind, NodeState, NodeStatus, Status, nodes},
+    status::{NodeState, NodeStatus, Status, nodes},
     topology::{TopologyRequest, TopologyStatus},
 };
 

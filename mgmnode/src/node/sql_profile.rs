@@ -32,7 +32,6 @@ pub(super) struct SqlState {
 
 impl ManagementNode {
     /// Adds what this node's file says about SQL.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_sql_settings(self, file_sql: SqlSettings) -> ManagementNode {
         ManagementNode { file_sql, ..self }

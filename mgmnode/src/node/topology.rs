@@ -149,7 +149,6 @@ impl ManagementNode {
     }
 
     /// Like a step with [`AdminCommand::Topology`](super::AdminCommand::Topology), and answered in the same way.
-    #[doc(hidden)]
     pub fn change_replicas(
         &mut self,
         now: Time,
@@ -165,7 +164,6 @@ impl ManagementNode {
     }
 
     /// Like [`ManagementNode::change_replicas`].
-    #[doc(hidden)]
     pub fn change_home(&mut self, now: Time, request: u64, change: HomeChange, effects: &mut Vec<Effect>) {
         self.note_pause(now);
         if let Err(error) = self.queue_order(now, request, Order::Home(change), false) {
@@ -174,13 +172,11 @@ impl ManagementNode {
     }
 
     /// The homes and the combined nodes.
-    #[doc(hidden)]
     pub fn layouts(&self, now: Time) -> Vec<GroupLayout> {
         self.situation(now).layouts()
     }
 
     /// The load as of the latest measurement, which a request for the topology refreshes.
-    #[doc(hidden)]
     pub fn load_status(&self, now: Time) -> LoadStatus {
         self.situation(now).load_status(self.register.definitions())
     }

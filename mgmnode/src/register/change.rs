@@ -147,7 +147,7 @@ impl Register {
     ///
     /// # Errors
     /// If the history does not reach back that far, or the version is not known here yet. `Replication` if the history skips it.
-    pub fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
+    pub(crate) fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
         Ok(self.history.catalog_at(&self.catalog, version)?.to_catalog())
     }
 }

@@ -13,11 +13,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-#[doc(hidden)]
 pub use home::{GroupLayout, HomeChange};
-#[doc(hidden)]
 pub use load::{GroupLoad, LoadStatus};
-#[doc(hidden)]
 pub use replicas::ReplicaChange;
 pub use request::{Action, TopologyRequest};
 pub use status::{ChangeStatus, GroupStatus, TopologyStatus, Transfer, describe_rate, describe_size};

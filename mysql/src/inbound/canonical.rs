@@ -2,25 +2,29 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use twofold_binlog::{object::Kind, read::words::words};
+use twofold_binlog::{
+    object::Kind,
+    read::{Scope, words::words},
+};
+use twofold_cluster_client::tables::Tables;
+use twofold_expr::{
+    budget::Kept,
+    collator,
+    error::{SqlError, codes},
+    sql_mode::SqlMode,
+    value::Datum,
+};
 use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
     bind::{
         Binder, Define, ProgramDefinition, TableName, Views, constraint, settle_default, tree::Statement,
     },
-    budget::Kept,
-    collator,
-    error::{SqlError, codes},
     information::{programs, views},
     parse::{ENGINES_WITHOUT_ROWS, parse_in},
-    runner::Tables,
     session::{Identity, Session},
-    sql_mode::SqlMode,
-    value::Datum,
 };
 
 use super::{
-    Scope,
     definition_line::{Line, Part},
     objects::Definition,
 };

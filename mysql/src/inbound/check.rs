@@ -6,13 +6,16 @@ mod values;
 
 use std::fmt::Display;
 
-use twofold_binlog::object::{Kind, Object};
-use twofold_client::handle::Handle;
+use twofold_binlog::{
+    object::{Kind, Object},
+    read::Scope,
+};
+use twofold_client_driver::handle::Handle;
 use twofold_stream::host;
 
 pub(super) use self::definitions::definers;
 use super::{
-    Console, Scope,
+    Console,
     globals::Changes,
     inventory::{self, SourceTable},
     link::State,

@@ -16,8 +16,9 @@ use twofold_binlog::{
     object::Kind,
     table::{Table, qualified},
 };
+use twofold_expr::types::SqlType;
 use twofold_proto::{ids::PartitionId, schema::Schema};
-use twofold_sql::{bind::TableName, parse::text::quoted, types::SqlType};
+use twofold_sql::{bind::TableName, parse::text::quoted};
 
 use super::{
     Console, Session, WRITER_SETTINGS,

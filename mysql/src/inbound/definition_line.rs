@@ -1,6 +1,7 @@
 //! The lines in which the definitions of two servers are compared.
 
 use twofold_binlog::write::mariadb_text;
+use twofold_expr::collator;
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, IndexMethod, TableDef},
     collation::Collator,
@@ -9,9 +10,8 @@ use twofold_proto::{
     value::Value,
     way_back::ZERO_TIMESTAMP,
 };
-use twofold_sql::{
-    bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause},
-    collator,
+use twofold_sql::bind::table_text::{
+    ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause,
 };
 
 /// A part of a definition. Lines are equal if their texts are.

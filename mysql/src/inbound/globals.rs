@@ -1,11 +1,11 @@
 //! Gives the cluster the global variables with which the source's sessions begin.
 
-use twofold_binlog::{modes, table::literal};
+use twofold_binlog::{modes, read::Scope, table::literal};
+use twofold_expr::time_zone::{self, TimeZone};
 use twofold_proto::{catalog::Purpose, constraint::split_name, format::ClusterVersion};
-use twofold_sql::time_zone::{self, TimeZone};
 
 use super::{
-    Console, Scope, Session,
+    Console, Session,
     check::{Findings, Level, Subject},
     inventory,
     source::Source,

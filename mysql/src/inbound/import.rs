@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use twofold_binlog::object::Kind;
+use twofold_binlog::{object::Kind, read::Scope};
 use twofold_sql::parse::text::quoted;
 use twofold_stream::replication::link as links;
 
 use super::{
-    Console, Scope, accounts,
+    Console, accounts,
     check::{self, Exceptions, Findings, Subject},
     copy::copy,
     inventory,

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use twofold_binlog::{
     object::{Kind, Object},
+    read::Scope,
     table::literal,
 };
 use twofold_sql::bind::TableName;
 
-use super::{Scope, Session};
+use super::Session;
 use crate::Result;
 
 /// A session of either side.

@@ -7,8 +7,11 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use twofold_binlog::position::{Gtids, Position};
-use twofold_client::handle::Handle;
+use twofold_binlog::{
+    position::{Gtids, Position},
+    read::Scope,
+};
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     error::ErrorCode,
     mysql_replication::set_targets,
@@ -23,7 +26,6 @@ use twofold_stream::{
 };
 
 use super::{
-    Scope,
     accounts::Followed,
     marks::{self, Marks},
     source::{Settings, Source},

@@ -6,7 +6,7 @@ use twofold_binlog::{
     object::{Kind, Object},
     table::literal,
 };
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     operation::{Operation, OperationKind},
     schema::{Column, ColumnType, Index, Schema, Table},

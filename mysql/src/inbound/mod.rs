@@ -26,8 +26,7 @@ mod way_back;
 use std::borrow::Cow;
 
 use futures_util::future::LocalBoxFuture;
-pub use twofold_binlog::read::Scope;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_sql::tool::TOOL_SETTINGS;
 
 use crate::Result;

@@ -11,12 +11,12 @@ use twofold_binlog::{
     },
     table::literal,
 };
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 use twofold_sql::{
     bind::TableName,
     information::{programs, views},
     parse::text::quoted,
-    runner::Tables,
 };
 
 use super::{

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use twofold_binlog::object::{Kind, Object};
-use twofold_client::handle::Handle;
+use twofold_binlog::{
+    object::{Kind, Object},
+    read::Scope,
+};
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::format::ClusterVersion;
-use twofold_sql::{bind::TableName, runner::Tables};
+use twofold_sql::bind::TableName;
 use twofold_stream::{host, replication::link as links};
 
 use super::{
-    Console, Scope,
+    Console,
     canonical::Draft,
     inventory::{self, Listed},
     link::{self, State},

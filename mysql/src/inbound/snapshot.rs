@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use twofold_binlog::{object::Kind, position::Position, table::qualified};
+use twofold_binlog::{object::Kind, position::Position, read::Scope, table::qualified};
 use twofold_sql::bind::TableName;
 
 use super::{
-    Console, Scope, inventory,
+    Console, inventory,
     source::{Settings, Source},
 };
 use crate::{Error, Result};

@@ -1,11 +1,12 @@
 //! Selects a table's values so that the source returns them exactly, and turns them into literals.
 
 use twofold_binlog::table::{Column, Table, put_bytes, put_float, put_text};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_expr::{charset::Charset, types::SqlType};
 use twofold_proto::{
     ids::PartitionId, key::hash_distribution_key, limits::PARTITIONS, schema::Schema, value::ValueRef,
 };
-use twofold_sql::{bind::TableName, charset::Charset, parse::text::quoted, types::SqlType};
+use twofold_sql::{bind::TableName, parse::text::quoted};
 
 use super::Cell;
 use crate::{Error, Result};

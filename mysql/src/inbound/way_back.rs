@@ -6,8 +6,11 @@ use std::{
 };
 
 use mysql_async::prelude::Queryable;
-use twofold_binlog::table::{literal, qualified};
-use twofold_client::handle::Handle;
+use twofold_binlog::{
+    read::Scope,
+    table::{literal, qualified},
+};
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::TableDef,
     format::ClusterVersion,
@@ -19,7 +22,7 @@ use twofold_sql::{bind::TableName, parse::text::quoted};
 use twofold_stream::host;
 
 use super::{
-    Console, Scope, Session, WRITER_SETTINGS, inventory,
+    Console, Session, WRITER_SETTINGS, inventory,
     link::Origin,
     source::Source,
     values::{describe, is_negative_zero},

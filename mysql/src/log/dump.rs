@@ -6,7 +6,7 @@ use twofold_binlog::{
     Header,
     write::{Events, FIRST_OFFSET, Recipient, Start, file_name, file_number, first_event, is_in_transaction},
 };
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 
 use super::store::{Store, purged};
 use crate::{Error, Result};

@@ -6,7 +6,8 @@ use std::{
 };
 
 use twofold_binlog::write::{Audience, RowsKind, TableEncoder, partitions::is_partitioned};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_expr::time_zone::TimeZone;
 use twofold_proto::{
     catalog::CatalogTable,
     constraint::split_name,
@@ -17,7 +18,7 @@ use twofold_proto::{
     value::{Value, ValueRef},
     way_back::WayBack,
 };
-use twofold_sql::{bind::WriterZones, time_zone::TimeZone};
+use twofold_sql::bind::WriterZones;
 use twofold_stream::{feed, rows};
 
 use super::{

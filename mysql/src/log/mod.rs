@@ -12,7 +12,7 @@ mod writer;
 use std::time::{Duration, Instant};
 
 use twofold_binlog::write::file_name;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, LogPoint, LogStatus, is_logged},
     operation::Operation,

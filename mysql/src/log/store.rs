@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use twofold_binlog::write::{Events, FIRST_OFFSET};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     disk_table::Storage,
     error::ErrorCode,

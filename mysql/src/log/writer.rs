@@ -7,7 +7,7 @@ mod output;
 use std::{convert::Infallible, path::PathBuf};
 
 use futures_util::future::LocalBoxFuture;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     change::{BeforeImage, row_changes},
     error::ErrorCode,

@@ -285,7 +285,7 @@ impl TableDef {
     }
 
     /// Whether any of its indexes is global.
-    pub fn has_global_index(&self) -> bool {
+    pub(crate) fn has_global_index(&self) -> bool {
         self.indexes.iter().any(IndexDef::is_global)
     }
 

@@ -82,7 +82,6 @@ impl Update {
 
 impl Link {
     /// Sends a catalog. `previous` is the last one that was sent on this link, if the peer can be relied on to have it.
-    #[doc(hidden)]
     pub fn send_catalog(
         &mut self,
         version: ClusterVersion,

@@ -201,7 +201,6 @@ impl Collator {
     }
 
     /// Like [`Collator::sort_key_prefix`], if the first bytes of the text decide it. They need not have been validated.
-    #[doc(hidden)]
     #[inline]
     pub fn quick_prefix(self, text: &[u8]) -> Option<u64> {
         // The ninth byte could continue a contraction, and the general collation would trim a trailing space.

@@ -43,7 +43,7 @@ impl Repertoire {
 
     /// The byte offset of the first character of a UTF-8 text that it lacks.
     #[inline]
-    pub fn first_missing(self, text: &[u8]) -> Option<usize> {
+    pub(crate) fn first_missing(self, text: &[u8]) -> Option<usize> {
         match self {
             Repertoire::Unicode => None,
             Repertoire::Mb3 => text.iter().position(|&byte| byte >= 0xf0),

@@ -43,7 +43,6 @@ pub const ENTER: u8 = 64;
 pub const TENTATIVE: u8 = 128;
 /// [`ExecuteReq`] flag, from cluster version 20: prepare as soon as the operations have run. They are preceded by a bincode
 /// [`PrepareReq`] and a block with the reply to keep. It shares its bit with [`BEGIN`](super::BEGIN).
-#[doc(hidden)]
 pub const PREPARE: u8 = 16;
 
 /// Operations of a statement for the partitions of one worker. `operations` times a u16 index in the statement and

@@ -56,7 +56,6 @@ impl LockOptions {
     const SKIPS_TRIGGERS: u8 = 0x10;
 
     /// Whether they are those of the link from MySQL.
-    #[doc(hidden)]
     #[inline]
     pub fn is_of_link(&self) -> bool {
         self.is_verbatim && self.applies_sql_rules

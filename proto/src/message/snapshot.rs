@@ -70,7 +70,6 @@ pub fn changes_through(program: &[u8]) -> Option<Epoch> {
 }
 
 /// An optimistic snapshot, which has no pin. It precedes the message in a [`SnapshotReq`]. Requires cluster version 15.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Optimistic {
     /// A read fails if it meets a commit of a later epoch.

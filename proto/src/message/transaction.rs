@@ -38,7 +38,6 @@ pub const UNDO: u8 = 8;
 pub const BEGIN: u8 = 16;
 /// [`TransactionReq`] flag, with [`BEGIN`] and [`COMMIT`], from cluster version 20: the client needs no results, and accepts a
 /// refusal instead of a wait. It shares its bit with [`ALONE`](super::ALONE).
-#[doc(hidden)]
 pub const BLIND: u8 = 32;
 
 /// The [timestamp](TransactionReq::timestamp) of a transaction that holds only table locks. It is the victim of every deadlock

@@ -8,7 +8,6 @@ use crate::ids::{PartitionId, TableId, TransactionId};
 
 impl Subject {
     /// The worker's `WaitReport`s. Workers of release 0.1.1 report none.
-    #[doc(hidden)]
     pub const LOCK_WAITS: Subject = Subject::Locks(u32::MAX);
 }
 

@@ -138,7 +138,6 @@ impl Accessor {
 
     /// Appends the value as [`ValueRef::encode`](crate::value::ValueRef::encode) does. Text is not validated again, so the row must
     /// be a stored one.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn encode(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> Option<()> {
         if let Position::Variable { .. } = self.position {

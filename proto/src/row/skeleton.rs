@@ -20,7 +20,6 @@ impl RowRef<'_> {
     ///
     /// # Errors
     /// If the row is malformed.
-    #[doc(hidden)]
     pub fn put_without_dropped(&self, out: &mut Vec<u8>) -> Result<(), Malformed> {
         self.put_truncated(|_| usize::MAX, out)
     }

@@ -131,7 +131,7 @@ impl Centroids {
     }
 
     /// Whether they can serve an index with these properties.
-    pub fn suit(&self, dimensions: usize, metric: Metric) -> bool {
+    pub(crate) fn suit(&self, dimensions: usize, metric: Metric) -> bool {
         dimensions > 0 && (self.dimensions, self.metric) == (dimensions, metric)
     }
 

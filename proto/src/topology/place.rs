@@ -64,7 +64,6 @@ impl Place {
 
 impl Slot {
     /// Decodes it.
-    #[doc(hidden)]
     pub fn place(self) -> Place {
         Place {
             group: self.group,

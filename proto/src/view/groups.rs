@@ -44,7 +44,6 @@ impl View {
     }
 
     /// See [`Topology::home`].
-    #[doc(hidden)]
     pub fn home(&self, group: GroupId) -> Option<NodeId> {
         self.topology.as_ref()?.home(group)
     }

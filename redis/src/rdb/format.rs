@@ -1,15 +1,18 @@
 //! The dialects of the format, and the values that they encode differently.
 
 /// The servers that a file or payload is written for. Each is named after the first version that differs from the one before.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Format {
     /// Like `Redis7`, but it crashes no server: the others refuse a stream whose trailers differ, and no file has one.
     #[default]
     Auto,
+    /// The encodings of Redis 7.
     Redis7,
+    /// The encodings of Redis 8.8.
     Redis8_8,
+    /// The encodings of Valkey 9.0.
     Valkey9_0,
+    /// The encodings of Valkey 9.1.
     Valkey9_1,
 }
 

@@ -24,13 +24,15 @@ const NODE_BYTES: usize = 4096;
 const DAMAGED: Error = Error::Damaged("invalid stream");
 
 /// A consumer group with everything that belongs to it.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Debug)]
 pub struct WholeGroup {
+    /// The name of the group.
     pub name: Vec<u8>,
+    /// How far it has read.
     pub group: Group,
     /// Each with the time at which it was last seen.
     pub consumers: Vec<(Vec<u8>, u64)>,
+    /// Its unacknowledged entries.
     pub pending: Vec<Pending>,
 }
 

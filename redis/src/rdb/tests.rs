@@ -29,23 +29,29 @@ fn snapshot_of(payload: &[u8]) -> Vec<u8> {
     )
 }
 
-#[expect(deprecated, reason = "it also tests the released reader")]
 fn content_of(bytes: &[u8]) -> Result<String, Error> {
     let (mut snapshot, mut items) = (Snapshot::open(bytes)?, Vec::new());
     let Some(Record::Key(key)) = snapshot.record()? else { panic!("no key") };
     assert_eq!((key.database, &key.name[..], key.expiry), (3, &b"k"[..], Some(7)));
-    let unsupported = snapshot.value(&key, |item| {
-        items.push(match item {
-            Item::String(bytes) | Item::Element(bytes) | Item::Member(bytes) => {
-                bytes.escape_ascii().to_string()
+    let mut kind = None;
+    let unsupported = snapshot.pieces(&key, |piece| {
+        match piece {
+            Piece::Item(Item::String(bytes) | Item::Element(bytes) | Item::Member(bytes)) => {
+                items.push(bytes.escape_ascii().to_string());
             }
-            Item::Scored(member, score) => format!("{}={score}", member.escape_ascii()),
-            Item::Field(field, value) => format!("{}={}", field.escape_ascii(), value.escape_ascii()),
-        });
+            Piece::Item(Item::Scored(member, score)) => {
+                items.push(format!("{}={score}", member.escape_ascii()))
+            }
+            Piece::Item(Item::Field(field, value)) => {
+                items.push(format!("{}={}", field.escape_ascii(), value.escape_ascii()));
+            }
+            Piece::ExpiringField(..) => kind = Some("expiring hash fields"),
+            Piece::Entry(..) | Piece::Stream(_) | Piece::Group(_) => kind = Some("streams"),
+        }
         Ok::<_, Error>(())
     })?;
     assert!(snapshot.record()?.is_none());
-    Ok(unsupported.map_or(items.join(" "), String::from))
+    Ok(kind.or(unsupported).map_or(items.join(" "), String::from))
 }
 
 #[test]

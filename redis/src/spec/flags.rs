@@ -31,7 +31,6 @@ pub const NO_MULTI: Flags = 1 << 11;
 pub const MOVABLEKEYS: Flags = 1 << 12;
 
 /// Requires cluster version 19.
-#[doc(hidden)]
 pub const SINCE_V19: Flags = 1 << 15;
 
 pub(super) const KEYSPACE: Flags = 1 << 16;

@@ -4,7 +4,6 @@
 //! no `Position`s: it is changed by `Tree::apply`, and read by `Tree::rank` and `Tree::each`.
 
 mod balance;
-#[doc(hidden)]
 pub mod buffer;
 pub mod page;
 mod pages;

@@ -85,7 +85,6 @@ impl<'p> Entry<'p> {
     }
 
     /// The changes that wait in an inner entry.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn buffer(&self) -> &'p [u8] {
         self.value.get(Child::BYTES..).unwrap_or_default()

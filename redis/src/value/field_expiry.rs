@@ -28,12 +28,16 @@ const PURGED_FIELDS: u64 = 64;
 /// What the head row says about the expiring fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct State {
+    /// The expiry time of the key itself, in Unix milliseconds.
     pub key_expiry: Option<u64>,
+    /// The earliest expiry time of a field.
     pub earliest: u64,
+    /// The latest expiry time of a field.
     pub latest: u64,
 }
 
 impl State {
+    /// Decodes its stored form.
     pub fn parse(bytes: &[u8]) -> Result<State> {
         let (&[key, earliest, latest], []) = bytes.as_chunks() else { return Err(Fault::Corrupt) };
         let [key, earliest, latest] = [key, earliest, latest].map(u64::from_be_bytes);

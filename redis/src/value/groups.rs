@@ -18,7 +18,7 @@ use super::stream::{Id, Stream};
 use crate::fault::{Fault, Result, check_size};
 
 /// Bytes of the name of a group or a consumer.
-pub const NAME_BYTES_MAX: usize = 4096;
+pub(crate) const NAME_BYTES_MAX: usize = 4096;
 const CONSUMER: u8 = b'c';
 const GROUP: u8 = b'g';
 const OWNED: u8 = b'o';
@@ -27,6 +27,7 @@ const PENDING: u8 = b'p';
 /// How far a group has read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
+    /// The last entry that was delivered.
     pub last_id: Id,
     /// The position of that entry among all that were ever added, if it is known.
     pub entries_read: Option<u64>,
@@ -35,25 +36,31 @@ pub struct Group {
 /// An entry that has been delivered and not acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pending {
+    /// The entry.
     pub id: Id,
+    /// The consumer that owns it.
     pub consumer: Vec<u8>,
     /// The time of the last delivery, in Unix milliseconds.
     pub time: u64,
+    /// How often it has been delivered.
     pub deliveries: u64,
 }
 
 /// An entry of the second tree, with the name of its group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record<'e> {
+    /// The group itself.
     Group(&'e [u8], Group),
     /// Also its name, and when it was last seen.
     Consumer(&'e [u8], &'e [u8], u64),
+    /// An unacknowledged entry.
     Pending(&'e [u8], Pending),
     /// Repeats a pending entry.
     Owned(Id),
 }
 
 impl<'e> Record<'e> {
+    /// Decodes an entry of the tree.
     pub fn parse(key: &'e [u8], value: &[u8]) -> Result<Record<'e>> {
         let (mut key, mut value) = (Reader::new(key, "consumer group"), Reader::new(value, "consumer group"));
         let number = |reader: &mut Reader<'_>| reader.array().map(u64::from_be_bytes);
@@ -80,6 +87,7 @@ impl<'e> Record<'e> {
     }
 }
 
+/// Refuses the name of a group or consumer if it is too long.
 pub fn check_name(name: &[u8]) -> Result<()> {
     check_size("a group or consumer name", name.len(), NAME_BYTES_MAX)
 }

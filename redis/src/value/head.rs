@@ -22,8 +22,6 @@
 
 use twofold_proto::wire::{Reader, Writer};
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::Head;
 use crate::{
     fault::{Fault, Result},
     layout::{STRING_BYTES_MAX, parse_head_body, put_head_body},
@@ -62,15 +60,20 @@ impl Type {
 }
 
 /// The type of a key, including those that [`Type`] lacks. The numbers are those of the `kind` column.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum KeyType {
+    /// A string, which includes bitmaps and HyperLogLogs.
     String = 0,
+    /// A list.
     List = 1,
+    /// A set.
     Set = 2,
+    /// A sorted set, which includes geo indexes.
     SortedSet = 3,
+    /// A hash.
     Hash = 4,
+    /// A stream.
     Stream = 6,
 }
 
@@ -112,7 +115,6 @@ impl From<Type> for KeyType {
 }
 
 /// A decoded head row.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHead<'a> {
     /// The key's type.

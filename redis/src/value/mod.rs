@@ -1,17 +1,13 @@
 //! The value of one key while commands run on it. Changes stay in memory until the caller stores them.
 
 mod dictionary;
-#[doc(hidden)]
 pub mod field_expiry;
-#[doc(hidden)]
 pub mod groups;
 pub mod head;
 mod list;
-#[doc(hidden)]
 pub mod partial;
 mod second_tree;
 mod sorted_set;
-#[doc(hidden)]
 pub mod stream;
 mod string;
 #[cfg(test)]
@@ -21,7 +17,6 @@ use std::{borrow::Cow, cell::Cell};
 
 use twofold_proto::{format::ClusterVersion, random::Random};
 
-#[doc(hidden)]
 pub use self::head::KeyType;
 pub use self::{dictionary::Dictionary, head::Type, list::List, sorted_set::SortedSet, string::ByteString};
 use self::{head::KeyHead, stream::Stream};
@@ -201,32 +196,27 @@ impl<'a> Value<'a> {
     }
 
     /// Lets further changes use the formats of a cluster version. Otherwise they use only those that every version can read.
-    #[doc(hidden)]
     #[inline]
     pub fn set_version(&mut self, version: ClusterVersion) {
         self.buffer_bytes = if version >= ClusterVersion::V23 { BUFFER_BYTES } else { 0 };
     }
 
     /// Records the keyspace events of further commands.
-    #[doc(hidden)]
     pub fn record_events(&mut self) {
         self.events.get_or_insert_default();
     }
 
     /// The recorded events.
-    #[doc(hidden)]
     pub fn events(&self) -> &[Event] {
         self.events.as_deref().unwrap_or_default()
     }
 
     /// Adds an event, if events are recorded.
-    #[doc(hidden)]
     pub fn notify(&mut self, event: Event) {
         self.events.iter_mut().for_each(|events| events.push(event));
     }
 
     /// Removes and returns the recorded events, and stops recording.
-    #[doc(hidden)]
     pub fn take_events(&mut self) -> Vec<Event> {
         self.events.take().unwrap_or_default()
     }
@@ -288,7 +278,6 @@ impl<'a> Value<'a> {
     }
 
     /// Its type, or `None` if the key is absent.
-    #[doc(hidden)]
     #[inline]
     pub fn key_type(&self) -> Option<KeyType> {
         self.kind.filter(|&kind| kind == KeyType::String || self.main.len > 0 || !self.state.is_empty())
@@ -328,7 +317,6 @@ impl<'a> Value<'a> {
     }
 
     /// When the head row expires: with the key, or with the last field of a hash.
-    #[doc(hidden)]
     #[inline]
     pub fn row_expiry(&self) -> Option<u64> {
         if self.has_expiring_fields() {
@@ -339,7 +327,7 @@ impl<'a> Value<'a> {
     }
 
     /// Sets or removes the expiry time of a key that exists. A time that has passed deletes the key.
-    pub fn set_expiry(&mut self, expiry: Option<u64>) {
+    pub(crate) fn set_expiry(&mut self, expiry: Option<u64>) {
         if expiry.is_some_and(|time| time <= self.now) {
             return self.delete();
         }
@@ -380,7 +368,7 @@ impl<'a> Value<'a> {
     }
 
     /// Fails if a reply of this size is too large.
-    pub fn check_output(&self, bytes: usize) -> Result<()> {
+    pub(crate) fn check_output(&self, bytes: usize) -> Result<()> {
         if bytes > self.pages.limits.output { Err(Fault::TooLarge) } else { Ok(()) }
     }
 

@@ -54,6 +54,7 @@ pub fn ends<'p>(head: &KeyHead<'_>, source: &'p dyn PageSource) -> Vec<(u64, &'p
 pub struct PartialValue {
     /// The body and the expiry time of the head row; `None` once the key is deleted.
     pub head: Option<(Vec<u8>, Option<u64>)>,
+    /// The generation of its pages.
     pub generation: u64,
     /// Whether the head row must be written.
     pub is_changed: bool,

@@ -124,7 +124,7 @@ impl SortedSet<'_, '_> {
     }
 
     /// Removes a range of ranks.
-    pub fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<()> {
+    pub(crate) fn remove_ranks(&mut self, ranks: Range<u64>) -> Result<()> {
         const BATCH: u64 = 256;
         let mut left = ranks.end.min(self.len()).saturating_sub(ranks.start);
         if left == self.len() {

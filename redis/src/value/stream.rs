@@ -26,29 +26,37 @@ use crate::{
 pub struct Id(pub u128);
 
 impl Id {
+    /// `0-0`, which no entry has.
     pub const ZERO: Id = Id(0);
+    /// The greatest ID.
     pub const MAX: Id = Id(u128::MAX);
 
+    /// `milliseconds-sequence`.
     pub fn new(milliseconds: u64, sequence: u64) -> Id {
         Id(u128::from(milliseconds) << 64 | u128::from(sequence))
     }
 
+    /// The part before the hyphen.
     pub fn milliseconds(self) -> u64 {
         (self.0 >> 64) as u64
     }
 
+    /// The part after the hyphen.
     pub fn sequence(self) -> u64 {
         self.0 as u64
     }
 
+    /// The next greater ID; `None` after [`Id::MAX`].
     pub fn next(self) -> Option<Id> {
         self.0.checked_add(1).map(Id)
     }
 
+    /// Bytes that sort as IDs do.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
+    /// The inverse of [`Id::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Id> {
         bytes.try_into().map(|bytes| Id(u128::from_be_bytes(bytes))).map_err(|_| Fault::Corrupt)
     }
@@ -94,6 +102,7 @@ pub struct State {
     pub last_id: Id,
     /// The highest ID that XDEL has removed.
     pub max_deleted: Id,
+    /// The number of entries that were ever added.
     pub entries_added: u64,
 }
 
@@ -108,6 +117,7 @@ impl State {
         is_known.then(|| self.entries_added.saturating_sub(len) + u64::from(id == first))
     }
 
+    /// Decodes its stored form.
     pub fn parse(bytes: &[u8]) -> Result<State> {
         let mut reader = Reader::new(bytes, "stream");
         let (last_id, max_deleted) = (Id::from_bytes(reader.bytes(16)?)?, Id::from_bytes(reader.bytes(16)?)?);
@@ -126,7 +136,7 @@ pub fn parse_fields(stored: &[u8]) -> Result<SmallVec<[&[u8]; 8]>> {
 }
 
 /// Fails if an entry with these fields and values is too large. Each counts three more bytes for its length.
-pub fn check_entry(words: &[&[u8]]) -> Result<()> {
+pub(crate) fn check_entry(words: &[&[u8]]) -> Result<()> {
     check_size("a stream entry", words.iter().map(|word| word.len() + 3).sum(), ELEMENT_BYTES_MAX)
 }
 

@@ -21,7 +21,6 @@ pub struct Limit {
 
 impl Limit {
     /// The first `bytes` of it for the frontends of a combined node, and the rest for its data node.
-    #[doc(hidden)]
     pub fn split(&self, bytes: u64) -> (Limit, Limit) {
         let part = |bytes, owner| Limit { bytes, source: format!("{owner} share of {self}") };
         (part(bytes, "the frontends'"), part(self.bytes.saturating_sub(bytes), "the data node's"))
@@ -108,7 +107,6 @@ pub fn exit_before_oom(advice: &'static str) -> io::Result<()> {
 }
 
 /// Parses an option that is a number of bytes, with an optional binary unit.
-#[doc(hidden)]
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
     let bytes =

@@ -37,7 +37,6 @@ pub fn transaction_and_snapshot_memory_max(limit: u64, data_memory: u64, workers
 
 /// The part of a combined node's `limit` that its frontends get: half of what a full [`data_node`] leaves. The other half is for
 /// transactions and snapshots, and for a later increase of `data_memory`.
-#[doc(hidden)]
 pub fn frontend_share(limit: u64, data_memory: u64, workers: u16) -> u64 {
     (limit.saturating_sub(data_node(data_memory, workers)) / 2).max(API_NODE_MIN)
 }

@@ -6,9 +6,8 @@
 //! - [`manifest`]: which checkpoints are valid, and where redo begins.
 //! - [`span`]: which epochs the retained redo has, and where.
 //!
-//! Frames carry [`FORMAT`]. The manifest carries the cluster version, which covers the whole directory.
+//! Frames carry `FORMAT`. The manifest carries the cluster version, which covers the whole directory.
 
-#[doc(hidden)]
 pub mod catalog_log;
 pub mod frame;
 pub mod manifest;
@@ -16,4 +15,4 @@ pub mod redo;
 pub mod span;
 
 /// The version of frames and their records. Another one is refused.
-pub const FORMAT: u16 = 3;
+pub(crate) const FORMAT: u16 = 3;

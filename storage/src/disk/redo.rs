@@ -230,8 +230,7 @@ pub fn put_catalog(epoch: Epoch, version: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends an [`Item::Vacated`].
-#[doc(hidden)]
-pub fn put_vacated(Place { table, partition, tag }: Place, out: &mut Vec<u8>) {
+pub(crate) fn put_vacated(Place { table, partition, tag }: Place, out: &mut Vec<u8>) {
     out.put_u8(VACATED);
     out.put_u16(partition.0);
     out.put_u32(table.0);
@@ -240,19 +239,16 @@ pub fn put_vacated(Place { table, partition, tag }: Place, out: &mut Vec<u8>) {
 
 /// The last message of a checkpoint that continues its worker's earlier ones. It is not stored. Of all bytes of checkpoints that the
 /// worker has sent, the first `obsolete` are no longer needed.
-#[doc(hidden)]
 pub fn continuation(obsolete: u64) -> Vec<u8> {
     [&[CONTINUES][..], &obsolete.to_le_bytes()].concat()
 }
 
 /// The obsolete bytes of a [`continuation`]; `None` for records.
-#[doc(hidden)]
 pub fn parse_continuation(message: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(message.strip_prefix(&[CONTINUES])?.try_into().ok()?))
 }
 
 /// A record of any kind.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     /// One that redo or a full checkpoint can have.
@@ -262,7 +258,6 @@ pub enum Item<'a> {
 }
 
 /// The items of a frame's payload, up to the first that is malformed.
-#[doc(hidden)]
 pub fn items(payload: &[u8]) -> impl Iterator<Item = Result<Item<'_>, Malformed>> {
     all(payload, "record", |reader| match reader.u8()? {
         VACATED => {

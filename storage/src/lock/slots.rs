@@ -130,11 +130,6 @@ impl Slots {
         self.far_free.push(slot);
     }
 
-    /// The near slots that will be taken next.
-    pub fn next_free(&self) -> impl Iterator<Item = u32> {
-        self.near_free.iter().rev().copied()
-    }
-
     /// Frees some of the memory that a large transaction has left behind.
     pub fn shrink(&mut self) {
         if self.far_free.len() == self.far_taken as usize {

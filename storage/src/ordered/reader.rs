@@ -125,7 +125,6 @@ impl<'a> IndexReader<'a> {
 
     /// Calls `visit` for each entry of a range, with its partition and row if the partition passes `is_read`. Returns the key of the
     /// entry for which it has returned false.
-    #[doc(hidden)]
     pub fn scan(
         &mut self,
         range: &EntryRange,

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     ids::{Epoch, TableId},
-    operation::{ResultCode, ResultHead},
+    result::{ResultCode, ResultHead},
     wire::put_block_with,
 };
 

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     disk_table::ColdRows,
+    evaluate::compare_versions,
     filter::{Condition, FILTER_DEPTH_MAX, Filter},
     ids::{PartitionId, TableId, Version},
     key::distribution_hash,
@@ -16,7 +17,7 @@ use twofold_proto::{
 
 use super::{Place, Store};
 use crate::{
-    arena::{Arena, ColdUsage, NewRow, RowId, StoredRow, compare_versions, footprint},
+    arena::{Arena, ColdUsage, NewRow, RowId, StoredRow, footprint},
     cold::{ADDRESS_BYTES, Address, pack, parse_stub},
     fragment::row_tag,
 };

@@ -116,7 +116,6 @@ fn is_too_large(changes: &Changes, arena: &Arena) -> bool {
     changes.bytes > arena.used_bytes() / FULL_SHARE
 }
 
-#[doc(hidden)]
 impl Store {
     /// The changes since [`Store::take_changes`], if they are known and cost less than a full checkpoint.
     pub fn changes(&self) -> Option<&Changes> {

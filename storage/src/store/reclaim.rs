@@ -61,13 +61,11 @@ impl Store {
     }
 
     /// The memory beyond [`Store::used_bytes`] that free pages may keep resident.
-    #[doc(hidden)]
     pub fn idle_bytes(&self) -> u64 {
         self.arena.idle_bytes()
     }
 
     /// Returns some of [`Store::idle_bytes`] to the system, and whether there was any to return. Copies at most 2 MiB.
-    #[doc(hidden)]
     pub fn release_idle_pages(&mut self) -> bool {
         self.arena.release_idle_pages()
     }

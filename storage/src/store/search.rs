@@ -79,7 +79,6 @@ impl Store {
     }
 
     /// Like [`Store::walk`], for a search of the step's index. Rows whose score is less than `least` may be left out.
-    #[doc(hidden)]
     pub fn search<'a>(
         &'a self,
         as_of: AsOf<'a>,
@@ -113,7 +112,6 @@ impl Store {
     }
 
     /// One step of a search that [counts](Search::counts). Returns the numbers for the reply, where the step has ended, and its work.
-    #[doc(hidden)]
     pub fn count_terms(
         &self,
         step: &QueryReq<'_>,

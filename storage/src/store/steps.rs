@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use twofold_proto::{
     ids::PartitionId,
     index::EntryRange,
-    operation::Refusal,
+    result::Refusal,
     schema::Schema,
     time::ClusterTime,
     wire::{Writer, put_block_with},
@@ -132,7 +132,6 @@ impl Store {
     ///
     /// # Errors
     /// As there.
-    #[doc(hidden)]
     pub fn scan_range_where(
         &self,
         schema: &Schema,

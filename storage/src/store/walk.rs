@@ -41,7 +41,6 @@ const OLD_ROW_WORK: u64 = 20;
 const ENTRIES_PER_UNIT: u64 = 4;
 
 /// What a search index knows of a candidate's score.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Score {
     /// At least its score.
@@ -63,7 +62,6 @@ pub trait Visitor<'a> {
     fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool;
 
     /// Like [`Visitor::visit`], for the current version of a candidate of a search.
-    #[doc(hidden)]
     fn visit_scored(
         &mut self,
         partition: PartitionId,
@@ -123,7 +121,6 @@ impl Store {
     }
 
     /// Likewise in a snapshot. The caller merges the reader's entries with the retained versions.
-    #[doc(hidden)]
     pub fn index_reader_as_of<'a>(
         &'a self,
         as_of: AsOf<'a>,

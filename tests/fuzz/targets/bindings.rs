@@ -5,11 +5,9 @@
 use std::sync::LazyLock;
 
 use twofold_bindings::{Connection, Handle, Table, Transaction, packed};
-use twofold_client::{
-    Cluster, Column,
-    handle::{self, HandedOut, SharedTables, Tables},
-    schema,
-};
+use twofold_client::{Cluster, Column, schema};
+use twofold_client_driver::handle::{self, HandedOut, SharedTables};
+use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
 use twofold_proto::{
     catalog::ColumnDef, format::ClusterVersion, ids::TableId, message::Catalog, schema::ColumnType,

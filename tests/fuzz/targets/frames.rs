@@ -2,7 +2,6 @@
 #![no_main]
 
 use serde::{Serialize, de::DeserializeOwned};
-use twofold_apinode::request::TransactionToken;
 use twofold_fuzz::{
     cluster::{client_link, drain, hello},
     encoded,
@@ -10,21 +9,23 @@ use twofold_fuzz::{
     requests,
 };
 use twofold_proto::{
+    evaluate::{Action, CurrentRow, evaluate},
+    failure::TransactionToken,
     ids::{TransactionId, Version},
     index::encode_entry,
     key::{decode_key, distribution_hash, key_text},
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages},
     message::*,
-    operation::{OperationKind, OperationRef, ResultRef},
+    operation::{OperationKind, OperationRef},
     range_lock::LockedRange,
     reply,
+    result::ResultRef,
     row::{RowRef, check_row, encode_row},
     time::ClusterTime,
     unique::{EntryChange, entry_text, entry_values, named_row},
     view::View,
     wire::{Malformed, Reader, Writer},
 };
-use twofold_storage::evaluate::{Action, CurrentRow, evaluate};
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| {
     if let [selector, bytes @ ..] = input && let Some(decode) = DECODERS.get(usize::from(*selector)) {

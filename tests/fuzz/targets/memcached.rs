@@ -7,19 +7,18 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use twofold_apinode::{
-    memcached::{
-        Connection, Step,
-        binary::sasl,
-        item::{self, Keyspace},
-        login::login,
-    },
-    request::{Operations, Results},
+use twofold_apinode::memcached::{
+    Connection, Step,
+    binary::sasl,
+    item::{self, Keyspace},
+    login::login,
 };
+use twofold_cluster_client::request::{Operations, Results};
 use twofold_fuzz::fixture::{EPOCH, SCHEMAS};
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
+    evaluate::{Action, CurrentRow, evaluate},
     ids::{TableId, Version},
     operation::OperationRef,
     random::Random,
@@ -28,7 +27,6 @@ use twofold_proto::{
     time::ClusterTime,
     wire::Reader,
 };
-use twofold_storage::evaluate::{Action, CurrentRow, evaluate};
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| drop(run(input)));
 

@@ -2,10 +2,9 @@
 //! read both as a byte stream and as payloads, one per chunk.
 #![no_main]
 
-use twofold_apinode::sql::{
-    charset::Charset,
-    error::SqlError,
-    expression::datum_type,
+use twofold_expr::{charset::Charset, error::SqlError, expression::datum_type};
+use twofold_fuzz::{SEPARATOR, chunks};
+use twofold_sql::{
     session::PACKET_MAX,
     wire::{
         capability,
@@ -17,7 +16,6 @@ use twofold_apinode::sql::{
         result::{ResultColumn, put_binary_row, put_error, put_text_row},
     },
 };
-use twofold_fuzz::{SEPARATOR, chunks};
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 

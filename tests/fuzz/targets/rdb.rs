@@ -2,7 +2,7 @@
 #![no_main]
 
 use twofold_redis::{
-    rdb::{Error, Format, Item, Payload, PayloadWriter, Piece, Record, Snapshot, serialize},
+    rdb::{Error, Format, Payload, PayloadWriter, Piece, Record, Snapshot, serialize},
     resp::{Output, Protocol},
     spec::Command,
     value::Value,
@@ -105,14 +105,19 @@ fn read_file(input: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The items of a valid payload that has any, and their plain encoding.
-#[expect(deprecated, reason = "it also tests the released reader")]
+/// The items of a valid payload that has nothing else, and their plain encoding.
 fn copy(payload: &Payload<'_>) -> Option<(Vec<String>, Vec<u8>)> {
     let (mut items, mut writer) = (Vec::new(), PayloadWriter::default());
-    let unsupported = payload.read(DECODED_BYTES_MAX, |item: Item<'_>| {
-        items.push(format!("{item:?}"));
-        writer.push(item);
+    let mut has_only_items = true;
+    let unsupported = payload.read_pieces(DECODED_BYTES_MAX, |piece: Piece<'_>| {
+        match piece {
+            Piece::Item(item) if has_only_items => {
+                items.push(format!("{item:?}"));
+                writer.push(item);
+            }
+            _ => has_only_items = false,
+        }
         Ok::<_, Error>(())
     });
-    (unsupported.ok()?.is_none() && !items.is_empty()).then(|| (items, writer.finish()))
+    (unsupported.ok()?.is_none() && has_only_items && !items.is_empty()).then(|| (items, writer.finish()))
 }

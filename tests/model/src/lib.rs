@@ -6,20 +6,16 @@
 pub mod active_active;
 pub mod backup_reads;
 pub mod batch;
-#[doc(hidden)]
 pub mod blind;
-#[doc(hidden)]
 pub mod catalog;
 pub mod change_stream;
 pub mod check;
 pub mod checkpoints;
 pub mod closed_epochs;
-#[doc(hidden)]
 pub mod commit_order;
 pub mod config;
 mod coordinator;
 pub mod deadlock;
-#[doc(hidden)]
 pub mod direct_read;
 pub mod dropped_column;
 pub mod early_hold;

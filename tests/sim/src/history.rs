@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-pub use twofold_apinode::request::Isolation;
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::{
     ids::{Epoch, Incarnation, TableId, TransactionId, Version},
     time::{Duration, Time},

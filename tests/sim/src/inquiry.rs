@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use twofold_apinode::request::{Answer, Failure, Request, TransactionToken};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
+    failure::{Failure, TransactionToken},
     ids::{Incarnation, TransactionId},
     message::{Outcome, Status, TransactionState},
     placement::PartitionMap,

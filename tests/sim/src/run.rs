@@ -10,7 +10,7 @@ mod disk_tables;
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     access::{Grant, Scope},
     error::ErrorCode,

@@ -3,6 +3,7 @@
 mod disk_tables;
 
 pub use disk_tables::{DISK_SEEDS, DiskTables, has_disk_tables};
+use twofold_cluster_client::request::Isolation;
 use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
     Durability,
@@ -14,7 +15,6 @@ use twofold_proto::{
 };
 
 use crate::{
-    history::Isolation,
     redis::{CACHE_MEMORY, Style},
     sql::{self, Flaw},
     streams::Consumer,

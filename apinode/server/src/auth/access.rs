@@ -7,27 +7,28 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_local,
 };
-use twofold_apinode::sql::{
-    privilege::Privileges,
-    session::{Identity, OWN_DATABASE},
-};
-use twofold_client::handle::{Handle, TOKEN_KEY_TABLE, Tables};
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::tables::{TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
     Durability,
     error::{Error, ErrorCode},
     schema::Schema,
 };
 use twofold_runtime::{Origin, audit, panics::contain, tls::Stream};
+use twofold_sql::{
+    privilege::Privileges,
+    session::{Identity, OWN_DATABASE, SYSTEM_DATABASE},
+};
 
 use super::{
-    Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
-    logins::AccountWatch, tokens::Signer, users::identify,
+    Authenticator, HasAuthenticator, certificate::accept, limits::Share, logins::AccountWatch,
+    tokens::Signer, users::identify,
 };
 use crate::memory;
 
 /// How a client has come.
 #[derive(Clone, Copy, Debug)]
-pub struct Way {
+pub(crate) struct Way {
     /// From where.
     pub peer: SocketAddr,
     /// By TLS.
@@ -61,7 +62,7 @@ impl Way {
 }
 
 /// A name and a password.
-pub type Login = (String, Vec<u8>);
+pub(crate) type Login = (String, Vec<u8>);
 type Answer = oneshot::Sender<Result<Principal, Error>>;
 
 /// An authenticated gRPC or memcached client.
@@ -146,7 +147,7 @@ impl Access {
     ///
     /// # Errors
     /// If the connection breaks, or TLS does not come about.
-    pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> std::io::Result<Stream> {
+    pub(crate) async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> std::io::Result<Stream> {
         accept(stream, self.auth.settings.certificate.as_deref(), protocol).await
     }
 
@@ -248,7 +249,7 @@ pub(crate) fn held(identity: &Identity, table: &str) -> Privileges {
 ///
 /// # Errors
 /// [`ErrorCode::AccessDenied`].
-pub fn permit(identity: &Identity, table: &str) -> Result<(), Error> {
+pub(crate) fn permit(identity: &Identity, table: &str) -> Result<(), Error> {
     require(identity, table, Privileges::NONE)
 }
 
@@ -278,7 +279,7 @@ impl<'t> Permitted<'t> {
     /// The table of this name.
     ///
     /// # Errors
-    /// As [`permit`] and [`Tables::table`].
+    /// As `permit` and [`Tables::table`].
     pub fn table(&self, name: &str) -> Result<&'t Arc<Schema>, Error> {
         self.table_for(name, Privileges::NONE)
     }

@@ -55,7 +55,7 @@ impl Certificate {
     ///
     /// # Errors
     /// As [`Certificate::load`].
-    pub fn reload(&self) -> Result<(), String> {
+    pub(crate) fn reload(&self) -> Result<(), String> {
         let present = configure(&self.certificates, &self.key, self.authority.as_deref())?;
         *self.present.lock().unwrap_or_else(PoisonError::into_inner) = present;
         Ok(())
@@ -87,7 +87,7 @@ impl Certificate {
 ///
 /// # Errors
 /// If the connection breaks, or TLS does not come about.
-pub async fn accept(
+pub(crate) async fn accept(
     stream: TcpStream,
     certificate: Option<&Certificate>,
     protocol: &[u8],

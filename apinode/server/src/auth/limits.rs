@@ -11,11 +11,9 @@ use std::{
 };
 
 use tokio::time::sleep;
-use twofold_apinode::sql::{
-    account::{Account, Limits},
-    budget::Allowance,
-};
+use twofold_expr::budget::Allowance;
 use twofold_proto::error::{Error, ErrorCode};
+use twofold_sql::account::{Account, Limits};
 
 use crate::memory::{self, Budget, Purpose};
 
@@ -69,7 +67,7 @@ impl Drop for Seat {
 
 impl Usage {
     /// The share of a user, whose limits are these from now on, for all its connections.
-    pub fn share(&self, account: &Account, limits: Limits) -> Share {
+    pub(crate) fn share(&self, account: &Account, limits: Limits) -> Share {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Those who are gone have taken nothing for long.
         all.retain(|_, taken| Arc::strong_count(taken) > 1 || taken.is_busy());
@@ -136,12 +134,12 @@ impl Share {
     }
 
     /// Whether operations may have to wait.
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.limited().is_some()
     }
 
     /// Counts operations that do not wait: of who has locks, and is to end soon.
-    pub fn spend(&self, operations: usize) {
+    pub(crate) fn spend(&self, operations: usize) {
         let Some((taken, most)) = self.limited() else { return };
         let mut through = taken.through.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -187,7 +185,7 @@ impl Share {
     ///
     /// # Errors
     /// As [`Share::take`].
-    pub fn take_now(&self, operations: usize) -> Result<(), Error> {
+    pub(crate) fn take_now(&self, operations: usize) -> Result<(), Error> {
         self.wait()?;
         self.spend(operations);
         Ok(())

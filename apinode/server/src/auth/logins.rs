@@ -14,15 +14,15 @@ use std::{
 };
 
 use tokio::{sync::Notify, time::sleep};
-use twofold_apinode::sql::{
+use twofold_client_driver::handle::Handle;
+use twofold_proto::error::{Error, ErrorCode};
+use twofold_sql::{
     account::{Account, Grants},
     role::RoleChoice,
     runner::accounts::user::User,
     session::Identity,
     wire::password::StoredPassword,
 };
-use twofold_client::handle::Handle;
-use twofold_proto::error::{Error, ErrorCode};
 
 use super::{Authenticator, lock, users::read_users};
 

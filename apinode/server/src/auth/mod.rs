@@ -12,9 +12,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-pub(crate) use twofold_apinode::sql::runner::SYSTEM_DATABASE;
-use twofold_apinode::sql::{account::LOCALHOST, wire::password::StoredPassword};
 use twofold_runtime::Origin;
+use twofold_sql::{account::LOCALHOST, wire::password::StoredPassword};
 
 use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
 

@@ -18,17 +18,19 @@ use ring::{
     rand::{SecureRandom, SystemRandom},
 };
 use tonic::{Status, metadata::MetadataValue};
-use twofold_apinode::{
-    request::{Answer, CatalogVersion, Request, TransactionToken},
-    sql::account::Account,
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::{
+    request::{Answer, CatalogVersion, Request},
+    tables::TOKEN_KEY_TABLE,
 };
-use twofold_client::handle::{Handle, TOKEN_KEY_TABLE};
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    failure::TransactionToken,
     message::CatalogChange,
     schema::{Column, ColumnType, Table},
     value::Value,
 };
+use twofold_sql::account::Account;
 use twofold_stream::subscription::ResumeToken;
 
 /// The trailing metadata that carries a token.
@@ -182,7 +184,8 @@ impl Signer {
 
 #[cfg(test)]
 mod tests {
-    use twofold_apinode::request::Failure;
+
+    use twofold_proto::failure::Failure;
 
     use super::*;
     use crate::grpc::status::status;

@@ -8,20 +8,9 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode::{
-    request,
-    sql::{
-        account::{Account, LOCALHOST, ROOT},
-        bind::{PRIMARY, TableName, table::rows, tree::BoundTable},
-        error::SqlError,
-        role::RoleGraph,
-        runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
-        session::Identity,
-        value::Datum,
-        wire::password::StoredPassword,
-    },
-};
-use twofold_client::{handle::Handle, scan};
+use twofold_client_driver::{handle::Handle, scan};
+use twofold_cluster_client::request;
+use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
     error::{Error, ErrorCode},
     key::encode_key,
@@ -29,6 +18,14 @@ use twofold_proto::{
     value::{Value, ValueRef},
 };
 use twofold_runtime::Origin;
+use twofold_sql::{
+    account::{Account, LOCALHOST, ROOT},
+    bind::{PRIMARY, TableName, table::rows, tree::BoundTable},
+    role::RoleGraph,
+    runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
+    session::Identity,
+    wire::password::StoredPassword,
+};
 
 use super::{
     Authenticator,
@@ -144,7 +141,7 @@ async fn rows_named(handle: &Handle, name: &str) -> Result<Vec<Vec<Datum>>, SqlE
         descending: false,
     };
     let columns: Vec<u16> = (0..schema.columns.len() as u16).collect();
-    let program = scan::program(&columns, &Default::default(), None);
+    let program = twofold_cluster_client::scan::program(&columns, &Default::default(), None);
     let mut steps = scan::Steps::new(handle, schema, program, 0, 0);
     // A table that an earlier version created may lack the index.
     if schema.index_named(PRIMARY).is_some() {

@@ -2,22 +2,23 @@
 
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 
-use twofold_apinode::sql::{
-    bind::RowDefaults,
-    session::{Identity, Session},
-    time_zone::TimeZone,
-};
-use twofold_client::{
+use twofold_client_driver::{
     assemble::{self, Assembly},
     handle::Handle,
 };
+use twofold_expr::time_zone::TimeZone;
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::holds,
     ids::TableId,
-    operation::{Columns, Operation, OperationKind, Refusal},
+    operation::{Columns, Operation, OperationKind},
+    result::Refusal,
     schema::Schema,
     value::ValueRef,
+};
+use twofold_sql::{
+    bind::RowDefaults,
+    session::{Identity, Session},
 };
 
 use super::{

@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
-use twofold_apinode::sql::{
+use twofold_expr::{declared::type_text, types::SqlType, value::Datum};
+use twofold_grpc::v1::{self as pb, row_change, schema_change as kinds, value::Kind};
+use twofold_proto::{
+    catalog::ColumnDef, constraint::split_name, error::Error, schema::ColumnType,
+    stored_program::ProgramKind, value::ValueRef,
+};
+use twofold_sql::{
     bind::create_statement,
     information::{programs, views},
     parse::text::quoted,
     privilege::Privilege,
     session::Identity,
-    types::{SqlType, type_text},
-    value::Datum,
-};
-use twofold_grpc::v1::{self as pb, row_change, schema_change as kinds, value::Kind};
-use twofold_proto::{
-    catalog::ColumnDef, constraint::split_name, error::Error, schema::ColumnType,
-    stored_program::ProgramKind, value::ValueRef,
 };
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 

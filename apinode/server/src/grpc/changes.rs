@@ -13,13 +13,16 @@ use prost::Message;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response};
-use twofold_apinode::sql::{privilege::Privilege, session::Identity};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_grpc::v1::{self as pb, changes_server, subscribe_response::Event};
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::Figure,
     time::ClusterTime,
+};
+use twofold_sql::{
+    privilege::Privilege,
+    session::{Identity, SYSTEM_DATABASE},
 };
 use twofold_stream::subscription::{
     Action, Change, Filter, MayRead, Object, Origin, ResumeToken, RowBatch, SchemaChange, Subscription,
@@ -35,7 +38,7 @@ use super::{
 };
 use crate::{
     access::{Principal, held, require},
-    auth::{SYSTEM_DATABASE, logins::AccountWatch},
+    auth::logins::AccountWatch,
 };
 
 /// The default limit on an API node's subscriptions. Each can hold about 40 MiB.

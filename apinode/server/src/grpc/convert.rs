@@ -1,16 +1,14 @@
 //! Requests in protobuf → operations, checked against the tables.
 
 use smallvec::SmallVec;
-use twofold_apinode::{
-    request::{Durability, Isolation, Options},
-    sql::privilege::{Privilege, Privileges},
-};
-use twofold_client::{
+use twofold_client_driver::{
     assemble::{self, Assembly, column},
     draft::Draft,
 };
+use twofold_cluster_client::request::{Isolation, Options};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::{Epoch, Version},
@@ -19,6 +17,7 @@ use twofold_proto::{
     time::{ClusterTime, Duration},
     value::ValueRef,
 };
+use twofold_sql::privilege::{Privilege, Privileges};
 
 use super::{
     automatic::{self, Automatic},
@@ -175,7 +174,7 @@ fn needed(held: Privileges, given: &Operation<'_>) -> Privileges {
     }
 }
 
-/// Without `automatic`, only constant defaults apply. A read that names no columns returns a [whole row](twofold_client::whole_rows).
+/// Without `automatic`, only constant defaults apply. A read that names no columns returns a [whole row](twofold_client_driver::whole_rows).
 pub(crate) fn operation(
     tables: &mut Resolver<'_>,
     now: ClusterTime,

@@ -1,6 +1,9 @@
 use std::collections::BTreeMap;
 
+use twofold_client_driver::assemble::Assembled;
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
+    failure::Failure,
     ids::TableId,
     message::Catalog,
     operation::{Assignment, OperationRef},
@@ -8,9 +11,7 @@ use twofold_proto::{
     schema::{Column, Table},
     wire::Reader,
 };
-
-use twofold_apinode::{request::Failure, sql::session::Identity};
-use twofold_client::{assemble::Assembled, handle::Tables};
+use twofold_sql::session::Identity;
 
 use super::*;
 use pb::{operation::Kind, value::Kind as ValueKind};

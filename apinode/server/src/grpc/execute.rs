@@ -3,28 +3,26 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use twofold_apinode::{
-    request::{
-        Answer, Begin, End, Failure, Isolation, Locking, Operations, Options, Request, Results, Scope,
-        Statement, TransactionToken,
-    },
-    sql::{
-        runner::{NewRows, RowSession},
-        session::Identity,
-    },
-};
-use twofold_client::{
+use twofold_client_driver::{
     assemble::{Assembled, Shape},
     draft::Draft,
     handle::{Handle, Held},
     whole_rows::Keys,
 };
+use twofold_cluster_client::request::{
+    Answer, Begin, End, Isolation, Locking, Operations, Options, Request, Results, Scope, Statement,
+};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    failure::{Failure, TransactionToken},
     message::WhenLocked,
     operation::OperationKind,
     time::ClusterTime,
+};
+use twofold_sql::{
+    runner::{NewRows, RowSession},
+    session::Identity,
 };
 
 use super::{

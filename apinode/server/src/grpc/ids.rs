@@ -5,23 +5,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use twofold_apinode::{
-    request::{Operations, Options},
-    sql::{
-        auto_increment::{StatementIds, exhausted},
-        error::SqlError,
-        runner::counters::id_max,
-    },
-};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Operations, Options};
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
-    operation::{Operation, OperationKind, ResultRef},
+    operation::{Operation, OperationKind},
     replication::Role,
+    result::ResultRef,
     schema::Schema,
     value::ValueRef,
     wire::Reader,
+};
+use twofold_sql::{
+    auto_increment::{StatementIds, exhausted},
+    runner::counters::id_max,
 };
 
 use super::status::sql_failure;

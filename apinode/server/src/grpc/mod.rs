@@ -6,7 +6,7 @@ mod change_messages;
 pub mod changes;
 mod compression;
 mod contained;
-pub mod convert;
+pub(crate) mod convert;
 mod encoded;
 pub(crate) mod execute;
 mod health;
@@ -41,10 +41,8 @@ use tonic::{
     metadata::MetadataMap,
     service::{Routes, RoutesBuilder},
 };
-use twofold_apinode::{
-    request::{Answer, Failure, Request as Ask, TransactionToken},
-    sql::{privilege::Privilege, session::Identity},
-};
+use twofold_client_driver::handle::{Handle, Held};
+use twofold_cluster_client::request::{Answer, Request as Ask};
 use twofold_grpc::{
     codec,
     v1::{self as pb, twofold_server},
@@ -52,8 +50,10 @@ use twofold_grpc::{
 use twofold_proto::{
     disk_table::Storage,
     error::{Error, ErrorCode},
+    failure::{Failure, TransactionToken},
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
+use twofold_sql::{privilege::Privilege, session::Identity};
 
 use crate::{
     access::{Access, Permitted, Principal, permit, require},
@@ -71,12 +71,9 @@ use execute::{Assemble, Batch, Executed};
 use intake::{Intake, Messages};
 use query::{Call, Queries, Requests, Script};
 use replies::{EXECUTE_RESULTS, Writer};
-#[doc(hidden)]
 pub use requests::compare_with_prost;
-#[doc(hidden)]
 pub use server::Server;
 use status::{error_status, status};
-use twofold_client::handle::{Handle, Held};
 use twofold_runtime::audit;
 use unwritten::{Calls, Counted, Unwritten};
 

@@ -6,24 +6,27 @@ use prost::bytes::Bytes;
 use tokio::{sync::mpsc, task::spawn_local, time::timeout};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
-use twofold_apinode::sql::{
-    bind::TableName,
+use twofold_client_driver::handle::Handle;
+use twofold_expr::{
     error::{SqlError, codes},
     expression::{Level, Warnings},
-    parse::{quoting::Quoting, text},
-    runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares},
-    session::idle_timeout,
+    kind::Kind,
     types::SqlType,
     value::Datum,
-    wire::result::{Done, Kind, ResultColumn},
 };
-use twofold_client::handle::Handle;
 use twofold_grpc::v1::{self as pb, value::Kind as ValueKind};
 use twofold_proto::{
     error::{Error, ErrorCode},
     value::ValueRef,
 };
 use twofold_runtime::clock::Clock;
+use twofold_sql::{
+    bind::TableName,
+    parse::{quoting::Quoting, text},
+    runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares},
+    session::idle_timeout,
+    wire::result::{Done, ResultColumn},
+};
 
 use super::{
     convert,

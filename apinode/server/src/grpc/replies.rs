@@ -11,13 +11,14 @@ use prost::{
     bytes::Bytes,
     encoding::{encode_varint, encoded_len_varint, message},
 };
-use twofold_apinode::request::Failure;
-use twofold_client::whole_rows::visit_columns;
+use twofold_client_driver::whole_rows::visit_columns;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::Error,
+    failure::Failure,
     ids::TableId,
-    operation::{OperationKind, ResultRef, ReturnedRow},
+    operation::OperationKind,
+    result::{ResultRef, ReturnedRow},
     row::{Accessor, RowRef},
     schema::{ColumnType, Schema},
     value::ValueRef,

@@ -1,10 +1,10 @@
 use proptest::{collection::vec, option, prelude::*, sample::Index};
 use prost::Message;
-use twofold_client::assemble::Shape;
+use twofold_client_driver::assemble::Shape;
 use twofold_proto::{
     error::ErrorCode,
     ids::{Epoch, Version},
-    operation::{ResultCode, ResultHead},
+    result::{ResultCode, ResultHead},
     row::encode_row,
     schema,
     time::ClusterTime,

@@ -245,7 +245,6 @@ fn agrees<R: Request + std::fmt::Debug>(encoded: &[u8]) -> bool {
 ///
 /// # Panics
 /// If prost decodes them differently.
-#[doc(hidden)]
 pub fn compare_with_prost(encoded: &[u8]) -> [bool; 2] {
     [agrees::<pb::ExecuteRequest>(encoded), agrees::<pb::SessionRequest>(encoded)]
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use twofold_apinode::sql::{bind::RowDefaults, privilege::Privileges};
 use twofold_proto::{error::Error, schema::Schema};
+use twofold_sql::{bind::RowDefaults, privilege::Privileges};
 
 use crate::access::{Permitted, held};
 

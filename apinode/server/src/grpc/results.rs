@@ -1,17 +1,17 @@
 //! Results of operations, values and tables → protobuf.
 
 use prost::bytes::Bytes;
-use twofold_apinode::{
-    request::{Failure, Results},
-    sql::collator,
-};
-use twofold_client::assemble::{self, Shape};
+use twofold_client_driver::assemble::{self, Shape};
+use twofold_cluster_client::request::Results;
+use twofold_expr::collator;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
     collation::Collator,
     error::{Error, ErrorCode},
-    operation::{OperationKind, Refusal, ResultCode, ResultRef, ReturnedRow},
+    failure::Failure,
+    operation::OperationKind,
+    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
     schema::{ColumnType, Table},
     value::ValueRef,
     wire::{Malformed, Reader},

@@ -8,20 +8,19 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use twofold_apinode::{
-    request::Failure,
-    sql::{privilege::Privilege, session::Identity},
+use twofold_client_driver::{
+    handle::Handle,
+    scan::{ByIndex, Step, Steps},
 };
-use twofold_client::{
-    handle::{Handle, Tables},
-    scan::{ByIndex, Step, Steps, program},
-};
+use twofold_cluster_client::{scan::program, tables::Tables};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     schema::Schema,
     value::ValueRef,
 };
+use twofold_sql::{privilege::Privilege, session::Identity};
 
 use super::{
     convert::{columns, conditions, value},

@@ -20,7 +20,7 @@ use tonic::{
     transport::server::Connected,
 };
 use tower::{ServiceExt, service_fn};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 
 use super::{Caller, Twofold, compression, routes};

@@ -13,22 +13,25 @@ use tokio::{
 };
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
-use twofold_apinode::{
-    request::{Answer, Begin, Durability, End, Failure, Request, Statement},
-    sql::{
-        runner::{NewRows, RowSession, accounts::revoked},
-        session::Identity,
-    },
-};
-use twofold_client::{
+use twofold_client_driver::{
     assemble::{Assembled, Shape},
-    handle::{Handle, Held, Tables, Transaction},
+    handle::{Handle, Held, Transaction},
     whole_rows::Keys,
+};
+use twofold_cluster_client::{
+    request::{Answer, Begin, End, Request, Statement},
+    tables::Tables,
 };
 use twofold_grpc::{codec, v1 as pb};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::Failure,
     message::TransactionState,
+};
+use twofold_sql::{
+    runner::{NewRows, RowSession, accounts::revoked},
+    session::Identity,
 };
 
 use super::{

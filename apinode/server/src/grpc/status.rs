@@ -7,12 +7,12 @@ use tonic::{
     metadata::{MetadataMap, MetadataValue},
 };
 use tonic_types::{ErrorDetails, StatusExt};
-use twofold_apinode::{
-    request::Failure,
-    sql::error::{SqlError, codes},
-};
+use twofold_expr::error::{SqlError, codes};
 use twofold_grpc::{abridged, v1 as pb};
-use twofold_proto::error::{Error, ErrorClass, ErrorCode};
+use twofold_proto::{
+    error::{Error, ErrorClass, ErrorCode},
+    failure::Failure,
+};
 
 /// Whose codes stand in `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "twofold";
@@ -72,7 +72,7 @@ pub fn status(failure: &Failure) -> Status {
 }
 
 /// The status of a call of which this SQL statement failed so.
-pub fn sql_status(error: &SqlError, statement: u16) -> Status {
+pub(crate) fn sql_status(error: &SqlError, statement: u16) -> Status {
     let number = ("mysql_number".to_string(), error.number().to_string());
     let state = ("sqlstate".to_string(), error.state().to_string());
     let failure = sql_failure(error, statement);
@@ -93,7 +93,7 @@ fn sql_code(error: &SqlError, failure: &Failure) -> Code {
 }
 
 /// What the cluster said to a statement, or else the error of ours that is nearest to MySQL's.
-pub fn sql_failure(error: &SqlError, statement: u16) -> Failure {
+pub(crate) fn sql_failure(error: &SqlError, statement: u16) -> Failure {
     let failure = match &error.failure {
         Some(failure) => Failure::clone(failure),
         None => Error::new(error.nearest_code(), error.text.as_str()).into(),
@@ -122,12 +122,12 @@ fn status_with(code: Code, failure: &Failure, message: String, mut info: HashMap
 }
 
 /// The status of a call that failed so, of itself.
-pub fn error_status(error: Error) -> Status {
+pub(crate) fn error_status(error: Error) -> Status {
     status(&error.into())
 }
 
 /// The error as a part of an answer.
-pub fn error_message(failure: &Failure) -> pb::Error {
+pub(crate) fn error_message(failure: &Failure) -> pb::Error {
     let error = &failure.error;
     pb::Error {
         code: error.code.to_string(),
@@ -143,7 +143,7 @@ pub fn error_message(failure: &Failure) -> pb::Error {
 }
 
 /// The error of an SQL statement as a part of an answer.
-pub fn sql_error_message(error: &SqlError, failure: &Failure) -> pb::Error {
+pub(crate) fn sql_error_message(error: &SqlError, failure: &Failure) -> pb::Error {
     pb::Error {
         grpc_code: sql_code(error, failure) as i32,
         message: abridged(error.to_string(), MESSAGE_MAX),

@@ -19,11 +19,11 @@ use tonic::{
     codegen::{BoxFuture, Service, http},
     server::NamedService,
 };
-
-use twofold_client::{
+use twofold_client_driver::{
     admission::Places,
     handle::{Handle, Held},
 };
+
 use twofold_proto::error::Error;
 
 use super::status::error_status;

@@ -17,10 +17,13 @@ use axum::{
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
-use twofold_apinode::{request::Failure, sql::account::Account};
 use twofold_grpc::v1 as pb;
-use twofold_proto::error::{Error, ErrorCode};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    failure::Failure,
+};
 use twofold_runtime::http::JSON;
+use twofold_sql::account::Account;
 
 use super::{
     json::{Document, JsonFormat, choice},

@@ -42,7 +42,7 @@ use tokio::{
     time::timeout,
 };
 use tonic::codegen::Service;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
@@ -75,7 +75,6 @@ const IDLE_TIME: Duration = Duration::from_secs(75);
 const LINGER_TIME: Duration = Duration::from_secs(2);
 
 /// Reads a body as each kind of request on this table does. Returns whether any accepts it. Only for the fuzzer.
-#[doc(hidden)]
 pub fn read_body(schema: &Schema, body: &[u8]) -> bool {
     let mut is_accepted = false;
     for format in [json::JsonFormat::Text, json::JsonFormat::Value] {

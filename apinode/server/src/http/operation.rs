@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::sql::{
-    privilege::Privileges,
-    session::OWN_DATABASE,
-    types::{Declared, SqlType},
-};
-use twofold_client::{assemble, draft::Draft};
+use twofold_client_driver::{assemble, draft::Draft};
+use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
@@ -16,6 +12,7 @@ use twofold_proto::{
     schema::{ColumnType, Schema},
     time::ClusterTime,
 };
+use twofold_sql::{privilege::Privileges, session::OWN_DATABASE};
 
 use super::{
     json::{Json, Scalar, choice, flag, required},

@@ -10,14 +10,13 @@ use axum::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt, stream};
 use serde::{Serialize, de::IgnoredAny};
-use twofold_apinode::sql::{types::SqlType, value::Datum};
-use twofold_client::{
+use twofold_client_driver::{
     handle::{Handle, Held},
     whole_rows::visit_columns,
 };
+use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::ColumnDef, ids::TableId, operation::ReturnedRow, schema::Schema, value::ValueRef,
-    wire::Malformed,
+    catalog::ColumnDef, ids::TableId, result::ReturnedRow, schema::Schema, value::ValueRef, wire::Malformed,
 };
 use twofold_runtime::http::JSON;
 

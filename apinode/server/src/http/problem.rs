@@ -11,9 +11,11 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use prost::bytes::Bytes;
 use serde_json::{Value, json};
 use tonic::Code;
-use twofold_apinode::request::Failure;
 use twofold_grpc::{abridged, v1 as pb};
-use twofold_proto::error::{Error, ErrorCode};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    failure::Failure,
+};
 
 use super::output;
 use crate::{

@@ -7,7 +7,8 @@ use twofold_grpc::v1::{self as pb, operation::Kind};
 use twofold_proto::{
     error::{Error, ErrorCode},
     limits::REQUEST_OPERATIONS_MAX,
-    operation::{OperationKind, ResultRef},
+    operation::OperationKind,
+    result::ResultRef,
     schema::Schema,
 };
 

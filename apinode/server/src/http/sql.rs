@@ -7,7 +7,7 @@ use prost::bytes::Bytes;
 use serde_json::json;
 use tokio_stream::StreamExt;
 use tonic::Status;
-use twofold_apinode::sql::{types::SqlType, value::Datum};
+use twofold_expr::{types::SqlType, value::Datum};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},

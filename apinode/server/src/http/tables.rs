@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use serde_json::json;
-use twofold_apinode::sql::types::type_text;
+use twofold_expr::declared::type_text;
 
 use super::{call::Call, operation::catalog_name, output, problem::Problem};
 use crate::{

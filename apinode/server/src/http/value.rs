@@ -4,10 +4,11 @@ use base64::{
     Engine,
     prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD},
 };
-use twofold_apinode::sql::{
+use twofold_expr::{
     budget::Kept,
+    declared::Declared,
     expression::{Context, store::stored_value},
-    types::{Declared, SqlType},
+    types::SqlType,
     value::{Datum, split_number},
 };
 use twofold_grpc::v1::{self as pb, value::Kind};

@@ -3,16 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::sleep};
-use twofold_apinode::{
-    memcached::item,
-    request::{Answer, Operations, Options, Request, Results},
-};
-use twofold_client::handle::Handle;
+use twofold_apinode::memcached::item;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Operations, Options, Request, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::Comparison,
     ids::PartitionId,
-    operation::{BodyRef, Change, Operation, OperationKind, Projection, ResultRef},
+    operation::{BodyRef, Change, Operation, OperationKind, Projection},
+    result::ResultRef,
     schema::{Column, ColumnType, Schema, Table},
     time::ClusterTime,
     value::{Value, ValueRef},

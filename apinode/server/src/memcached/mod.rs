@@ -23,26 +23,30 @@ use tokio::{
     task::{spawn_local, yield_now},
     time::{self, Duration},
 };
-use twofold_apinode::{
-    memcached::{
-        Connection, Counters, RESULT_BYTES_MAX, Step,
-        binary::{self, REQUEST_MAGIC, sasl},
-        item::{self, Keyspace},
-        login::{Said, login},
-    },
+use twofold_apinode::memcached::{
+    Connection, Counters, RESULT_BYTES_MAX, Step,
+    binary::{self, REQUEST_MAGIC, sasl},
+    item::{self, Keyspace},
+    login::{Said, login},
+};
+use twofold_client_driver::{
+    admission::{self, Places},
+    handle::Handle,
+};
+use twofold_cluster_client::{
     request::{Dependency, Options, Results},
-    sql::{account::Grants, privilege::Privilege, session::Identity},
+    tables::Tables,
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
     time::ClusterTime,
 };
-
-use twofold_apinode::sql::runner::{NewRows, RowSession};
-use twofold_client::{
-    admission::{self, Places},
-    handle::{Handle, Tables},
+use twofold_sql::{
+    account::Grants,
+    privilege::Privilege,
+    runner::{NewRows, RowSession},
+    session::Identity,
 };
 
 use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};
@@ -96,7 +100,7 @@ impl Server {
         })
     }
 
-    /// Serves the connections of the thread at this place, see [`Seats::serve`].
+    /// Serves the connections of the thread at this place, see `Seats::serve`.
     pub async fn serve(
         self: Arc<Server>,
         place: usize,
@@ -410,7 +414,7 @@ impl Thread {
             }
             _ => permitted.table(name),
         };
-        let zone = twofold_apinode::sql::time_zone::TimeZone::global(&tables.definitions().globals);
+        let zone = twofold_expr::time_zone::TimeZone::global(&tables.definitions().globals);
         let bound = Keyspace::new(&tables.prefixes, table)
             .map(|keyspace| Rc::new(keyspace.in_zone(&zone).restricted(|name| held(identity, name))));
         keyspaces.insert(identity.grants.clone(), bound.clone());

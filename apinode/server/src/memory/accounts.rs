@@ -17,7 +17,8 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use twofold_apinode::{request::ResultDemand, sql::account::Account as UserName};
+use twofold_cluster_client::request::ResultDemand;
+use twofold_sql::account::Account as UserName;
 
 use crate::auth::lock;
 

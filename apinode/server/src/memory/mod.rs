@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode::request::ResultDemand;
-use twofold_client::handle::Holder;
+use twofold_client_driver::handle::Holder;
+use twofold_cluster_client::request::ResultDemand;
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::sql::{privilege::Privilege, session::Identity, value::Datum};
+use twofold_expr::value::Datum;
 use twofold_proto::ids::NodeId;
+use twofold_sql::{privilege::Privilege, session::Identity};
 
 use super::{Account, Budget, Connection, NODE, Pool, Purpose, User};
 use crate::auth::host;

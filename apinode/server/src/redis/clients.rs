@@ -12,8 +12,8 @@ use std::{
     time::Instant,
 };
 
-use twofold_apinode::sql::account::Account;
 use twofold_redis::spec::{self, Spec};
+use twofold_sql::account::Account;
 
 use super::{
     pubsub::{Mailbox, Message},

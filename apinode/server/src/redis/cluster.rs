@@ -2,12 +2,11 @@
 
 use std::{any::Any, cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use twofold_apinode::{
-    redis::{Cluster, Engine, Pending},
-    request::{Answer, CatalogVersion, Dependency, Durability, Request},
-};
-use twofold_client::handle::Handle;
+use twofold_apinode::redis::{Cluster, Engine, Pending};
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, CatalogVersion, Dependency, Request};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     schema::Schema,

@@ -5,8 +5,9 @@ use std::{
     rc::Rc,
 };
 
-use twofold_apinode::{redis::Stop, request::Dependency};
-use twofold_client::handle::Handle;
+use twofold_apinode::redis::Stop;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::Dependency;
 
 use super::{clients::Signal, session::Session, socket::Broken};
 

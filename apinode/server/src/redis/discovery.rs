@@ -10,9 +10,10 @@ use std::{
 };
 
 use tokio::time::sleep;
-use twofold_apinode::redis::{INTERNAL, Stop};
+use twofold_apinode::redis::Stop;
 use twofold_redis::{
     fault::{Fault, Result},
+    layout::INTERNAL,
     resp::{Output, Reply},
     spec::{Class, Command},
 };

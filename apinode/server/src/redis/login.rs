@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use tokio::{task::spawn_local, time::sleep};
-use twofold_apinode::{redis::Stop, sql::account::ROOT};
+use twofold_apinode::redis::Stop;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::{
     fault::{Fault, check_size},
     number,
     resp::Protocol,
 };
+use twofold_sql::account::ROOT;
 
 use super::{
     admin::client_name,

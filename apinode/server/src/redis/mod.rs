@@ -38,13 +38,11 @@ use tokio::{
     time::timeout,
 };
 use twofold_apinode::redis::Engine;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::figure::Figure;
 use twofold_runtime::revocation::Watch;
 
-#[doc(hidden)]
 pub use self::discovery::Member;
-#[doc(hidden)]
 pub use self::sentinel::MasterChoice;
 use self::{
     blocking::Queues,
@@ -120,7 +118,6 @@ impl Server {
     }
 
     /// Makes HELLO and INFO report another version of Redis.
-    #[doc(hidden)]
     pub fn set_version(&self, version: String) {
         self.version.get_or_init(|| version);
     }
@@ -130,7 +127,6 @@ impl Server {
     }
 
     /// Makes this node a member of the emulated Redis Cluster, and a Sentinel for masters with these names.
-    #[doc(hidden)]
     pub fn enable_discovery(
         &self,
         own: Member,
@@ -141,8 +137,7 @@ impl Server {
         self.discovery.get_or_init(|| Discovery::new(own, is_combined, master_names, choice));
     }
 
-    /// Serves the connections of thread number `place`. See [`Seats::serve`]. The second listener is that of the discovery port.
-    #[doc(hidden)]
+    /// Serves the connections of thread number `place`. See `Seats::serve`. The second listener is that of the discovery port.
     pub async fn serve_ports(
         self: Arc<Server>,
         place: usize,

@@ -2,16 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_apinode::{
-    redis::{Stop, Transaction, Watch},
-    sql::privilege::Privilege,
-};
+use twofold_apinode::redis::{Stop, Transaction, Watch};
 use twofold_redis::{
     fault::Fault,
     request::{Parser, Request},
     resp::Output,
     spec::{Class, Command, NO_AUTH, NO_MULTI},
 };
+use twofold_sql::privilege::Privilege;
 
 use super::{
     Thread, admin,

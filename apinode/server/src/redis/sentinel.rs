@@ -22,7 +22,6 @@ const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 const LOCAL_BYTES_MAX: usize = 16 << 10;
 
 /// Which API node a Sentinel names as the master.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum MasterChoice {
     /// All name the same one: the combined node with the lowest ID, or else the node with the lowest ID.

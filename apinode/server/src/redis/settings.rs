@@ -11,9 +11,9 @@ use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
 };
-use twofold_apinode::redis::{INTERNAL, Stop, Transaction};
+use twofold_apinode::redis::{Stop, Transaction};
 use twofold_proto::format::ClusterVersion;
-use twofold_redis::{rdb::Format, resp::Reply};
+use twofold_redis::{layout::INTERNAL, rdb::Format, resp::Reply};
 
 use super::Thread;
 
@@ -106,16 +106,16 @@ fn last_entry(reply: Reply) -> ((u64, u64), Vec<Reply>) {
 
 impl Settings {
     #[inline]
-    pub fn notifications(&self) -> Notifications {
+    pub(crate) fn notifications(&self) -> Notifications {
         Notifications(self.notifications.load(Ordering::Relaxed))
     }
 
     #[inline]
-    pub fn orders_by_key(&self) -> bool {
+    pub(crate) fn orders_by_key(&self) -> bool {
         self.orders_by_key.load(Ordering::Relaxed)
     }
 
-    pub fn rdb_format(&self) -> Format {
+    pub(crate) fn rdb_format(&self) -> Format {
         Format::ALL[self.rdb_format.load(Ordering::Relaxed)]
     }
 

@@ -1,14 +1,14 @@
 //! The user of a connection, and the privileges that commands need.
 
-use twofold_apinode::sql::{
-    privilege::{Privilege, Privileges},
-    session::Identity,
-};
 use twofold_proto::error::Error;
 use twofold_redis::{
     fault::{Fault, Result},
     layout::{DATABASES, heads_name},
     spec::{Class, Command},
+};
+use twofold_sql::{
+    privilege::{Privilege, Privileges},
+    session::Identity,
 };
 
 use super::words::database;

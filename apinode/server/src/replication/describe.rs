@@ -1,6 +1,6 @@
 //! Formats the keys and rows of conflicts.
 
-use twofold_apinode::sql::{types::SqlType, value::Datum};
+use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{catalog::ColumnDef, schema::Column, value::Value};
 
 /// A JSON object of SQL values, in column order. Binary values are hexadecimal, and TIMESTAMP values are in UTC.

@@ -7,7 +7,7 @@ use tokio::{
     task::spawn_local,
     time::sleep,
 };
-use twofold_client::{
+use twofold_client_driver::{
     connect::{Connect, connect},
     handle::Handle,
 };

@@ -9,17 +9,15 @@ use std::{
 };
 
 use futures_util::future::LocalBoxFuture;
-use twofold_apinode::sql::{
-    error::{SqlError, codes},
-    runner::{Outcome, Runner, Stop},
-};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_expr::error::{SqlError, codes};
 use twofold_mysql::{
     inbound::{Console, RowSink, Session, apply::apply},
     log,
 };
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_runtime::panics::contain;
+use twofold_sql::runner::{Outcome, Runner, Stop};
 
 use crate::sql::{Place, Server, Thread};
 

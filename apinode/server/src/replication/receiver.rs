@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::{task::coop::consume_budget, time::sleep};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_encryption::Keys;
 use twofold_grpc::replication::{Connection, SourceSettings, v1::FollowRequest};
 use twofold_proto::{
@@ -31,7 +31,6 @@ static KEYS: OnceLock<Keys> = OnceLock::new();
 ///
 /// # Errors
 /// If the file has no private key.
-#[doc(hidden)]
 pub fn decrypt_with(path: &Path) -> Result<(), String> {
     let keys = Keys::read(Some(path))?;
     if !keys.can_decrypt() {

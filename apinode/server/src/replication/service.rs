@@ -5,14 +5,14 @@ use std::{future::ready, pin::pin, sync::Arc};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use twofold_apinode::sql::privilege::Privilege;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_grpc::replication::v1::{
     FollowRequest, FollowResponse, ProbeResponse,
     replication_server::{Replication, ReplicationServer},
 };
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_runtime::panics::contain;
+use twofold_sql::privilege::Privilege;
 use twofold_stream::{
     feed, host,
     replication::{Mode, Source},

@@ -7,7 +7,7 @@ use tokio::{
     task::{JoinHandle, spawn_local},
     time::sleep,
 };
-use twofold_client::{connect::Connect, handle::Handle};
+use twofold_client_driver::{connect::Connect, handle::Handle};
 use twofold_proto::{error::Error, ids::NodeId};
 use twofold_runtime::clock::random_seed;
 use twofold_stream::replication::{
@@ -39,7 +39,6 @@ impl Drop for Task {
 
 /// Runs forever, on one thread of the API node with this ID. With `sql`, it also runs the links from MySQL and the binary log,
 /// and connects a separate client that renews the leases.
-#[doc(hidden)]
 pub async fn supervise_with_sql(handle: Handle, node: NodeId, sql: Option<(Arc<Server>, Connect)>) {
     let (sql, connect) = sql.map(|(server, connect)| (Rc::new(Sql::new(server)), connect)).unzip();
     let candidate = Candidate { node, process: random_seed() };

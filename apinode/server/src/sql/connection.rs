@@ -9,19 +9,24 @@ use tokio::{
     net::TcpStream,
     time::{self, Duration},
 };
-use twofold_apinode::sql::{
-    account::Account,
-    bind::tree::{Delivery, Statement},
+use twofold_expr::{
     budget::Kept,
     charset::Encoding,
     error::{SqlError, codes},
+    value::Datum,
+};
+use twofold_proto::error::Error;
+use twofold_runtime::panics::{Panicked, contain};
+use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
+use twofold_sql::{
+    account::Account,
+    bind::tree::{Delivery, Statement},
     parse::{parse, text},
     runner::{
         Counter, Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User,
         is_like,
     },
     session::{Identity, PACKET_MAX, Timeouts, VERSION, idle_timeout},
-    value::Datum,
     wire::{
         capability,
         command::Command,
@@ -32,9 +37,6 @@ use twofold_apinode::sql::{
         status,
     },
 };
-use twofold_proto::error::Error;
-use twofold_runtime::panics::{Panicked, contain};
-use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
 
 use super::{
     Presence, SPARE_SESSIONS, Thread,

@@ -13,14 +13,9 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use twofold_apinode::sql::{
-    account::Account,
+use twofold_expr::{
     error::{SqlError, codes},
     expression::function::Host,
-    privilege::Privilege,
-    runner::Audited,
-    session::Identity,
-    system::lock_waits::Client,
     value::Datum,
 };
 use twofold_proto::{
@@ -29,6 +24,9 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::{audit, clock::Clock};
+use twofold_sql::{
+    account::Account, privilege::Privilege, runner::Audited, session::Identity, system::lock_waits::Client,
+};
 
 use super::host::Process;
 use crate::{

@@ -11,15 +11,14 @@ use std::{
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use twofold_apinode::sql::{
-    runner::{Digest, DigestKey, Tables},
-    value::Datum,
-};
+use twofold_cluster_client::tables::Tables;
+use twofold_expr::value::Datum;
 use twofold_proto::{
     ids::{IndexId, TableId},
     time::Time,
 };
 use twofold_runtime::clock::Clock;
+use twofold_sql::runner::{Digest, DigestKey};
 
 use super::host;
 use crate::auth::lock;

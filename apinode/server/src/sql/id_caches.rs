@@ -10,15 +10,9 @@ use tokio::{
     sync::OwnedMutexGuard,
     time::{sleep, timeout},
 };
-use twofold_apinode::{
-    request::{Answer, Operations, Options, Request, Results},
-    sql::{
-        auto_increment::IdCache,
-        error::SqlError,
-        runner::counters::{self, CounterHost, CounterKey},
-    },
-};
-use twofold_client::{handle::Handle, scan::Steps};
+use twofold_client_driver::{handle::Handle, scan::Steps};
+use twofold_cluster_client::request::{Answer, Operations, Options, Request, Results};
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
@@ -28,6 +22,10 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::clock::Clock;
+use twofold_sql::{
+    auto_increment::IdCache,
+    runner::counters::{self, CounterHost, CounterKey},
+};
 use twofold_stream::replication::counters::definition;
 
 use crate::auth::lock;

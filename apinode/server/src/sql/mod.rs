@@ -24,17 +24,19 @@ use std::{
 };
 
 use tokio::net::{TcpListener, TcpStream};
-use twofold_apinode::sql::{
+use twofold_client_driver::handle::Handle;
+use twofold_expr::{
     budget::STATEMENT_MAX,
     error::{SqlError, codes},
-    runner::{self, Counter, NodeSettings, Runner, Sizes},
     value::Datum,
-    wire::{packet::Packets, result},
 };
-use twofold_client::handle::Handle;
 use twofold_proto::{
     Durability,
     figure::{Figure, FigureKind},
+};
+use twofold_sql::{
+    runner::{self, Counter, NodeSettings, Runner, Sizes},
+    wire::{packet::Packets, result},
 };
 
 pub use self::host::set_node_id;
@@ -145,7 +147,7 @@ impl Server {
         })
     }
 
-    /// Serves the connections of the thread at this place, see [`Seats::serve`].
+    /// Serves the connections of the thread at this place, see `Seats::serve`.
     pub async fn serve(self: Arc<Server>, place: usize, listener: TcpListener, handle: Handle) {
         let seats = self.seats.clone();
         seats.serve(place, listener, self.thread(handle)).await;

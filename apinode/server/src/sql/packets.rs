@@ -10,10 +10,11 @@ use std::{
 };
 
 use tokio::{net::TcpStream, time};
-use twofold_apinode::sql::{
+use twofold_expr::value::Datum;
+use twofold_proto::error::Error;
+use twofold_sql::{
     exec::{Pending, StoredRow},
     runner::{Counter, Cursor, Writer},
-    value::Datum,
     wire::{
         capability,
         packet::{Mark, Packets},
@@ -22,7 +23,6 @@ use twofold_apinode::sql::{
         },
     },
 };
-use twofold_proto::error::Error;
 
 use super::{
     status::SessionCounters,

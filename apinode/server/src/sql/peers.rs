@@ -13,21 +13,17 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-use twofold_apinode::{
-    client as cluster,
-    request::{Answer, Request, ResultDemand},
-    sql::{
-        account::Account,
-        error::{SqlError, codes},
-        expression::function::Host,
-        privilege::Privilege,
-        session::Identity,
-        system::lock_waits::{Client, Clients},
-    },
-};
-use twofold_client::{
+use twofold_client_driver::{
     connect::{ClientOwner, cancel_commits, open_transactions},
     handle::{Handle, Holder},
+};
+use twofold_cluster_client::{
+    client as cluster,
+    request::{Answer, Request, ResultDemand},
+};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::function::Host,
 };
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig},
@@ -35,6 +31,12 @@ use twofold_proto::{
     ids::NodeId,
 };
 use twofold_runtime::{Credentials, Local, scrape};
+use twofold_sql::{
+    account::Account,
+    privilege::Privilege,
+    session::Identity,
+    system::lock_waits::{Client, Clients},
+};
 
 use super::{
     Presence, Server,
@@ -109,7 +111,6 @@ fn client_of(holder: &dyn Holder) -> Option<Client> {
 
 impl Server {
     /// Serves KILL and `twofold.lock_waits` with the calling thread's client, for as long as it runs.
-    #[doc(hidden)]
     pub async fn watch_transactions(self: Arc<Server>, client: Local<cluster::Client, ClientOwner>) {
         let (sender, mut tasks) = mpsc::unbounded_channel();
         lock(&self.peers.threads).push(sender);

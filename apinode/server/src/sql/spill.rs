@@ -17,11 +17,9 @@ use std::{
 
 use rustix::{fs::OFlags, io::Errno};
 use tokio::{runtime, task::spawn_blocking};
-use twofold_apinode::sql::{
-    error::{Code, SqlError, codes},
-    exec::{Pending, TempFile},
-};
+use twofold_expr::error::{Code, SqlError, codes};
 use twofold_proto::figure::{Figure, FigureKind};
+use twofold_sql::exec::{Pending, TempFile};
 
 /// Unlike `/tmp`, this is on disk almost everywhere. It is writable in containers and under systemd's `PrivateTmp`.
 const DEFAULT_DIRECTORY: &str = "/var/tmp";
@@ -62,7 +60,7 @@ struct Shared {
 
 impl Spill {
     /// The default of `spill_limit`, in bytes.
-    pub const DEFAULT_LIMIT: u64 = 8 << 30;
+    pub(crate) const DEFAULT_LIMIT: u64 = 8 << 30;
 
     /// Spills at most `limit` bytes to `directory`.
     ///

@@ -4,7 +4,7 @@
 //! `h`, `l` and `me` tell is not kept here. By `TWOFOLD_SEED` a run begins with another conversation: the seed of one that
 //! fails is told.
 
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 
 use crate::common::conversation::Conversation;
 

@@ -13,9 +13,9 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use tonic_types::StatusExt;
-use twofold_apinode::request::{Answer, End, HandedOut as _, Request, Results, Statement};
 use twofold_apinode_server::grpc;
-use twofold_client::handle::{HandedOut, Handle, Reply, Submission};
+use twofold_client_driver::handle::{HandedOut, Handle, Reply, Submission};
+use twofold_cluster_client::request::{Answer, End, HandedOut as _, Request, Results, Statement};
 use twofold_grpc::v1::{
     self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind,
 };

@@ -9,7 +9,7 @@ use tokio::{
     task::spawn_local,
 };
 use twofold_apinode_server::memcached::Server;
-use twofold_client::admission::Admission;
+use twofold_client_driver::admission::Admission;
 
 async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -23,12 +23,12 @@ use tonic::{
     Code,
     transport::{Channel, Endpoint},
 };
-use twofold_apinode::request::Request;
 use twofold_apinode_server::{grpc, memcached};
-use twofold_client::{
+use twofold_client_driver::{
     admission::Admission,
     handle::{HandedOut, Handle, Submission},
 };
+use twofold_cluster_client::request::Request;
 use twofold_grpc::v1::{
     self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind,
 };

@@ -1,7 +1,7 @@
 //! Keys with a prefix of the config: rows of another table.
 
 use crate::common::conversation::Conversation;
-use twofold_apinode::request::{Answer, Request};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     collation::Collation,
     config::MemcachedPrefix,

@@ -19,8 +19,8 @@ use crate::common::{
     Fake, Faults, Sent,
     mysql::{Client, Heard},
 };
-use twofold_apinode::request::Request;
 use twofold_apinode_server::sql::Server;
+use twofold_cluster_client::request::Request;
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,

@@ -5,9 +5,9 @@ use tokio::{
     net::{TcpListener, TcpStream},
     task::spawn_local,
 };
-use twofold_apinode::request::{Answer, Request};
 use twofold_apinode_server::memcached::Server;
 use twofold_client::{Cluster, Column, ColumnType, ErrorCode, Isolation, NewTable, Scan, Table};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_grpc::v1::{
     self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind,
 };

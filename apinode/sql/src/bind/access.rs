@@ -2,6 +2,10 @@
 //!
 //! They are checked while binding. A cached plan is valid only for the grants that it was bound with, so running it checks nothing.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::tree::Expr,
+};
 use twofold_proto::catalog::Purpose;
 
 use super::{
@@ -10,9 +14,7 @@ use super::{
     tree::{Apply, BoundTable, From, Made, Order, Output, Rows, Source, What},
 };
 use crate::{
-    error::{SqlError, codes},
-    expression::tree::Expr,
-    information::{self},
+    information,
     privilege::{Privilege, Privileges},
     system::table::SystemTable,
 };

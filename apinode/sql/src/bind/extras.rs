@@ -2,6 +2,11 @@
 
 use std::{rc::Rc, time::Duration};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
     collation::Collator,
     constraint::Check,
@@ -10,14 +15,8 @@ use twofold_proto::{
 };
 
 use super::{Binder, TableName, expressions::variable_copies::VariableCopies};
-use crate::{
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
-    value::Datum,
-};
 
 /// What the executor needs besides a [`Statement`](super::tree::Statement).
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
     /// Whether COMMIT or ROLLBACK closes the connection.
@@ -131,8 +130,7 @@ impl RowChecks {
 
 impl Binder<'_> {
     /// Takes those of the statement that has been bound.
-    #[doc(hidden)]
-    pub fn take_extras(&self) -> Extras {
+    pub(crate) fn take_extras(&self) -> Extras {
         Extras {
             variable_copies: self.variable_copies.take(),
             time_limit: self.parsed.time_limit,

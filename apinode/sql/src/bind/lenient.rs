@@ -1,6 +1,14 @@
 //! Concessions to applications that run without a strict SQL mode, as WordPress and its plugins do.
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Binary, Level, Unary, tree::Expr},
+    sql_mode::SqlMode,
+    temporal::{ZERO, ZERO_DAY},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{IndexDef, TableDef},
     limits::KEY_BYTES_MAX,
@@ -13,14 +21,6 @@ use super::{
         key::{Indexed, Key},
     },
     expressions::{data_type::TypeName, names::Names},
-};
-use crate::{
-    error::{SqlError, codes},
-    expression::{Binary, Level, Unary, tree::Expr},
-    sql_mode::SqlMode,
-    temporal::{ZERO, ZERO_DAY},
-    types::SqlType,
-    value::Datum,
 };
 
 impl Binder<'_> {

@@ -8,11 +8,9 @@ pub(crate) mod expressions;
 mod extras;
 mod lenient;
 mod queries;
-#[doc(hidden)]
 pub mod table;
 #[cfg(test)]
 pub(crate) mod tests;
-#[doc(hidden)]
 pub mod tree;
 pub(crate) mod writes;
 
@@ -23,13 +21,16 @@ use std::{
 };
 
 use sqlparser::ast;
-pub use twofold_expr::aggregate::AggregateKind;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Level, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{collation::Collator, schema::Schema};
 
-#[doc(hidden)]
 pub use self::commands::implicit_commit::ImplicitCommit;
 pub(crate) use self::definitions::alter_method::keeps_meaning;
-#[doc(hidden)]
 pub use self::definitions::{
     alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, table_text::create_statement,
 };
@@ -39,14 +40,11 @@ pub(crate) use self::definitions::{
     describe::{default_collation_name, described_columns, escaped_expression, search_kind, shown_comment},
 };
 pub use self::definitions::{constraint, index};
-#[doc(hidden)]
 pub use self::definitions::{portable_partitions, table_text};
 pub(crate) use self::expressions::local::{variable_column, variable_slot};
-#[doc(hidden)]
 pub use self::extras::Extras;
 pub(crate) use self::extras::purge_in_progress;
 pub(crate) use self::queries::delivery::needs_statement;
-#[doc(hidden)]
 pub use self::writes::{row_defaults::RowDefaults, writer_zones::WriterZones};
 pub use self::{
     commands::{
@@ -74,14 +72,10 @@ pub use self::{
     writes::write::value_count,
 };
 use super::{
-    error::{SqlError, codes},
-    expression::{Level, tree::Expr},
     parse::{Parsed, Syntax, command::Command, syntax_error},
     privilege::Privilege,
     session::{OWN_DATABASE, Session},
     system::table::SystemTable,
-    types::SqlType,
-    value::Datum,
 };
 pub use crate::{
     name::{NAME_MAX, TableName},
@@ -165,7 +159,6 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// What the statement does not have right, or 1235 for what is not supported.
-    #[doc(hidden)]
     pub fn bind_statement(&self) -> Result<tree::Statement, SqlError> {
         if let Some((table, names)) = &self.parsed.mysql.maintained {
             self.check_maintained(table, names.as_deref())?;
@@ -404,5 +397,5 @@ fn refuse<const N: usize>(parts: [(bool, &str); N]) -> Result<(), SqlError> {
 
 /// The constant value of a default or a setting.
 fn constant(datum: &Datum) -> Expr {
-    Expr::Constant(datum.clone(), super::expression::datum_type(datum))
+    Expr::Constant(datum.clone(), twofold_expr::expression::datum_type(datum))
 }

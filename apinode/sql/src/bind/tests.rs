@@ -49,7 +49,7 @@ fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
     let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
     let mut table = TableDef::from_stored(&table);
-    settle_default(&mut table, crate::collator::DEFAULT);
+    settle_default(&mut table, twofold_expr::collator::DEFAULT);
     let mut table = table.to_stored();
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
@@ -237,7 +237,7 @@ fn the_strongest_collation_decides() {
         let bound = bind(&format!("SELECT 1 FROM f WHERE {condition}"));
         let Ok(Statement::Select(select)) = bound else { panic!("{condition}: {bound:?}") };
         let found = match select.filter {
-            Some(crate::expression::tree::Expr::Collated(_, collation)) => Some(collation),
+            Some(twofold_expr::expression::tree::Expr::Collated(_, collation)) => Some(collation),
             _ => None,
         };
         assert_eq!(found, expected.map(Into::into), "{condition}");

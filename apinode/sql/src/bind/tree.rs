@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-pub use twofold_expr::{expression::tree::Quantified, group::aggregate::Aggregate};
 use twofold_proto::schema::Schema;
 
 pub(crate) use super::queries::evaluation::{
@@ -99,13 +98,13 @@ impl Statement {
     }
 
     /// Whether it reads the diagnostics of the previous statement, and therefore keeps them.
-    pub fn is_diagnostic(&self) -> bool {
+    pub(crate) fn is_diagnostic(&self) -> bool {
         matches!(self, Statement::Diagnostics(_))
             || matches!(self, Statement::Show(show) if show.is_diagnostic())
     }
 
     /// Whether it returns a result set. A CALL only passes on those of its statements.
-    pub fn returns_rows(&self) -> bool {
+    pub(crate) fn returns_rows(&self) -> bool {
         match self {
             Statement::Select(select) => !matches!(select.delivery, Delivery::Assign(_)),
             Statement::Define(define) => matches!(**define, Define::Optimize(_)),
@@ -121,7 +120,7 @@ impl Statement {
     }
 
     /// Whether it is a write with IGNORE.
-    pub fn has_ignore(&self) -> bool {
+    pub(crate) fn has_ignore(&self) -> bool {
         match self {
             Statement::Insert(insert) => insert.conflict == Conflict::Ignore,
             Statement::Update(update) => update.ignore,

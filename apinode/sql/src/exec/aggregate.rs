@@ -1,10 +1,19 @@
 //! Hash aggregation. When memory runs out, the partial groups are partitioned on disk and merged partition by partition.
 
 use twofold_expr::{
+    aggregate::AggregateKind,
     batch::Batch,
-    group::{GroupTable, aggregate::Grouping},
+    budget::Kept,
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    group::{
+        GroupTable,
+        aggregate::{Aggregate, Grouping},
+    },
     key::{self, Fold},
     program,
+    types::SqlType,
+    value::Datum,
 };
 use twofold_proto::collation::Collator;
 
@@ -18,16 +27,8 @@ use super::{
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
-    bind::{
-        AggregateKind,
-        tree::{Aggregate, follows_input},
-    },
-    budget::Kept,
-    error::SqlError,
-    expression::{Context, tree::Expr},
+    bind::tree::follows_input,
     plan::operators::{Aggregation, AggregationRole, Node, Plan},
-    types::SqlType,
-    value::Datum,
 };
 
 pub(super) async fn open<'e>(

@@ -2,7 +2,12 @@
 
 use std::rc::Rc;
 
-use twofold_expr::key::KeyTable;
+use twofold_expr::{
+    budget::{Kept, size},
+    expression::{GivenValue, Set, set::any_decides, tree::Quantified},
+    key::KeyTable,
+    value::Datum,
+};
 
 use super::{
     Demand, Env, Flow, Halt, Opened, Output, Sink, finished,
@@ -13,10 +18,7 @@ use super::{
 };
 use crate::{
     bind::Answer,
-    budget::{Kept, size},
-    expression::{GivenValue, Set, set::any_decides, tree::Quantified},
     plan::operators::{Apply, JoinKind, Node, Plan, Subquery},
-    value::Datum,
 };
 
 /// What a subquery of this kind asks of its plan.

@@ -7,6 +7,17 @@ use twofold_cluster_client::{
     request::{End, Isolation, Results},
     scan::Ranges,
 };
+use twofold_expr::{
+    budget::KeptRows,
+    error::SqlError,
+    expression::{
+        Context,
+        stored_call::{self, CallingView, Request},
+        tree::Expr,
+        user_lock,
+    },
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
@@ -21,18 +32,9 @@ use twofold_proto::{
 
 use super::{Entered, Locked, Pending, Written};
 use crate::{
-    budget::KeptRows,
     counter::Counter,
-    error::SqlError,
-    expression::{
-        Context,
-        stored_call::{self, CallingView, Request},
-        tree::Expr,
-        user_lock,
-    },
     plan::statistics::TableStatistics,
     system::table::SystemTable,
-    value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
 
@@ -353,7 +355,6 @@ pub enum Route {
 }
 
 /// What a request needs its locks for.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockUse {
     /// The purpose of its operations.

@@ -1,14 +1,14 @@
 //! Finds the partners of a row in a join without equalities, by binary search in the other input.
 
-use twofold_expr::batch::Batch;
-
-use super::Env;
-use crate::{
+use twofold_expr::{
+    batch::Batch,
     error::SqlError,
     expression::{Context, set::Class, tree::Expr},
-    plan::{band_join::Band, operators::Join},
     value::Datum,
 };
+
+use super::Env;
+use crate::plan::{band_join::Band, operators::Join};
 
 /// The rows that are sorted between two pauses. Each such run is searched separately.
 const RUN_ROWS: usize = 8192;

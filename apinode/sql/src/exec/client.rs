@@ -1,17 +1,14 @@
 //! The last consumer of a query's rows, which writes them to the client.
 
 use twofold_cluster_client::request::Results;
-use twofold_expr::batch::Batch;
+use twofold_expr::{batch::Batch, value::Datum};
 
 use super::{
     Env, Flow, Halt, Pending, ResultWriter, Sink,
     statement::write_row,
     stored_row::{Sent, StoredRows},
 };
-use crate::{
-    value::Datum,
-    wire::result::{DefinitionCache, ResultColumn},
-};
+use crate::wire::result::{DefinitionCache, ResultColumn};
 
 pub(super) struct Client<'c> {
     pub writer: &'c mut dyn ResultWriter,
@@ -30,13 +27,13 @@ impl Client<'_> {
     }
 
     /// Writes the values at the positions `output` of each row of a reply, without building a batch.
-    pub async fn write_reply(self, sent: Sent<'_>, reply: &Results, output: &[usize]) -> Flow {
+    pub(crate) async fn write_reply(self, sent: Sent<'_>, reply: &Results, output: &[usize]) -> Flow {
         let rows = StoredRows::new(sent, reply)?;
         self.write_stored(&rows, 0..rows.len(), output).await
     }
 
     /// Writes the `chosen` rows, with the values at the positions `output`.
-    pub async fn write_stored(
+    pub(crate) async fn write_stored(
         self,
         rows: &StoredRows<'_>,
         chosen: impl Iterator<Item = usize>,

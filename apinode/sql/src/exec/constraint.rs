@@ -1,18 +1,14 @@
 //! What writes must know of foreign keys and CHECK constraints, which the data nodes enforce.
 
 use twofold_cluster_client::request::Results;
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
-    constraint::ReferentialAction,
-    error::ErrorCode,
-    failure::Failure,
-    operation::{Operation, ResultCode},
+    constraint::ReferentialAction, error::ErrorCode, failure::Failure, operation::Operation,
+    result::ResultCode,
 };
 
 use super::{Env, isolation::ReadMode, transaction::head};
-use crate::{
-    bind::tree::BoundTable,
-    error::{SqlError, codes},
-};
+use crate::bind::tree::BoundTable;
 
 /// Whether the error is a constraint violation, for which IGNORE skips the row.
 pub(super) fn is_violation(error: &SqlError) -> bool {

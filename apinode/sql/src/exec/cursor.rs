@@ -7,7 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use twofold_cluster_client::{request::Results, scan::Ranges};
-use twofold_expr::{batch::Batch, program::tree::KeyFilter};
+use twofold_expr::{
+    batch::Batch, budget::Kept, error::SqlError, expression::tree::Expr, program::tree::KeyFilter,
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     ids::{PartitionId, Version},
@@ -15,7 +18,8 @@ use twofold_proto::{
     locking_scan::{self, Claim, Contended, LockingProgram},
     message::WhenLocked,
     metadata_lock::Intent,
-    operation::{BodyRef, LockMode, Projection, ResultCode, ResultRef},
+    operation::{BodyRef, LockMode, Projection},
+    result::{ResultCode, ResultRef},
     schema::Index,
     wire::Reader as Bytes,
 };
@@ -29,11 +33,7 @@ use super::{
 };
 use crate::{
     bind::table::rows,
-    budget::Kept,
-    error::SqlError,
-    expression::tree::Expr,
     plan::{operators::Scan, range::is_indexed},
-    value::Datum,
 };
 
 /// The most rows of a step: a batch to confirm, and the next one to lock.

@@ -2,7 +2,11 @@
 
 use twofold_expr::{
     batch::Batch,
+    budget::Kept,
+    error::SqlError,
+    expression::tree::Expr,
     key::{self, Fold, KeyTable},
+    value::Datum,
 };
 
 use super::{
@@ -13,7 +17,7 @@ use super::{
     seek,
     spill::{Partitions, check_growth, must_spill},
 };
-use crate::{budget::Kept, error::SqlError, expression::tree::Expr, plan::operators::Plan, value::Datum};
+use crate::plan::operators::Plan;
 
 /// With more distinct rows than this, one step of a scan finds too few duplicates to be worth hashing.
 const PUSHED_ROWS_MAX: f64 = 4096.0;

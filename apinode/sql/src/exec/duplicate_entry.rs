@@ -1,5 +1,6 @@
 //! Error 1062 for unique indexes. An index holds only sort keys, so the message takes its values from the write that failed.
 
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::IndexRole,
     operation::{Change, Operation, OperationRef},
@@ -10,10 +11,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use crate::{
-    bind::{PRIMARY, table::rows, tree::BoundTable},
-    error::SqlError,
-};
+use crate::bind::{PRIMARY, table::rows, tree::BoundTable};
 
 /// `entry` is the text of the conflicting entry, as [`twofold_proto::unique::entry_text`] gives it.
 pub(super) fn duplicate_entry(

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType, value::Datum};
+
 use super::{
     Demand, Env, Flow, ResultWriter,
     apply::{answer_kind, demand_of},
@@ -13,15 +15,11 @@ use super::{
 };
 use crate::{
     bind::tree::{NewRows, Statement},
-    error::SqlError,
-    expression::tree::Expr,
     plan::{
         band_join::Band,
         operators::{ColumnId, JoinKind, JoinMethod, Node, Plan, Scan},
         statement::Query,
     },
-    types::SqlType,
-    value::Datum,
     wire::result::ResultColumn,
 };
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-
-use crate::value::Datum;
+use twofold_expr::value::Datum;
 
 fn table(row: &[Datum]) -> Value {
     let [_, _, name, _, access, possible, key, key_length, compared, rows, filtered, extra] = row else {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{batch::Batch, error::SqlError, expression::tree::Expr, types::SqlType, value::Datum};
 use twofold_proto::{
     key::encode_key, message::WhenLocked, operation::LockMode, schema::ColumnType, value::ValueRef,
 };
@@ -18,15 +18,11 @@ use super::{
 };
 use crate::{
     bind::tree::{BoundTable, Order},
-    error::SqlError,
-    expression::tree::Expr,
     plan::{
         Wish,
         operators::{Bounds, Node, Plan, Scan, Sort},
     },
     rewrite::conditions::integer,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The first pass sorts enough rows for this many transactions with the same LIMIT.

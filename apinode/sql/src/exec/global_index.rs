@@ -9,6 +9,7 @@ use twofold_cluster_client::{
     query::QuerySource,
     scan::{self, Ranges},
 };
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::FilterBuilder,
@@ -27,7 +28,7 @@ use super::{
     union::first_replies,
     unique::named,
 };
-use crate::{error::SqlError, plan::operators::Scan};
+use crate::plan::operators::Scan;
 
 /// With more values, or more rows in all, a lookup would reach most workers anyway.
 const VALUES_MAX: usize = 16;

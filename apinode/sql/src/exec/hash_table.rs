@@ -2,7 +2,14 @@
 
 use std::rc::Rc;
 
-use twofold_expr::{batch::Batch, key::KeyTable};
+use twofold_expr::{
+    batch::Batch,
+    budget::Kept,
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    key::KeyTable,
+    value::Datum,
+};
 
 use super::{
     Env,
@@ -11,13 +18,7 @@ use super::{
     rows::evaluate_into,
     spill::{check_growth, reserve},
 };
-use crate::{
-    budget::Kept,
-    error::SqlError,
-    expression::{Context, tree::Expr},
-    plan::operators::JoinKey,
-    value::Datum,
-};
+use crate::plan::operators::JoinKey;
 
 /// Marks the end of a chain.
 const END: u32 = u32::MAX;

@@ -6,12 +6,21 @@
 
 use std::{borrow::Cow, ops::Range};
 
-use twofold_cluster_client::request::{End, Failure};
+use twofold_cluster_client::request::End;
+use twofold_expr::{
+    budget::Kept,
+    defaults::clock_for,
+    error::{SqlError, codes},
+    expression::{Context, GivenValue, Level, store::stored_value, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
     error::ErrorCode,
+    failure::Failure,
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
-    operation::{Operation, OperationKind, ResultCode},
+    operation::{Operation, OperationKind},
     replication::Role,
+    result::ResultCode,
     stored_program::TriggerEvent,
     value::Value,
 };
@@ -38,15 +47,11 @@ use crate::{
         tree::{Conflict, Insert, NewRows},
         value_count,
     },
-    budget::Kept,
-    error::{SqlError, codes},
-    expression::{Context, GivenValue, Level, store::stored_value, tree::Expr},
     plan::{
         statement::Query,
         tally::{Effect, RowId, Tally},
     },
     row_expiry,
-    value::Datum,
     wire::result::Done,
 };
 
@@ -720,7 +725,7 @@ fn evaluate(
         lenient.rejects_null.set(false);
         let stored = match value {
             Some(value) => stored_value(value, definition, sql_type, 1, &lenient)?,
-            None => match rows::default(table, column, rows::clock_for(sql_type, now, &context.time_zone)) {
+            None => match rows::default(table, column, clock_for(sql_type, now, &context.time_zone)) {
                 Ok(Some(default)) => default,
                 _ => stored_value(&Datum::Null, definition, sql_type, 1, &lenient)?,
             },

@@ -3,13 +3,16 @@
 //! The cluster writes all rows of a request before it checks their unique values. A batch could thus wait for a later row, or for
 //! a range, although it is bound to fail. It is therefore sent without waiting, and split where it meets a lock or a duplicate.
 
-use twofold_cluster_client::request::{End, Failure, Results};
+use twofold_cluster_client::request::{End, Results};
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     message::WhenLocked,
-    operation::{LockMode, Operation, OperationKind, ResultCode},
+    operation::{LockMode, Operation, OperationKind},
     range_lock::Release,
+    result::ResultCode,
     row::RowRef,
     unique::{duplicate, entry_keys},
 };
@@ -19,7 +22,7 @@ use super::{
     transaction::{LARGE_REQUEST_ROWS, failed, head, scatter},
     unique::{entries_of, entry_read},
 };
-use crate::{bind::tree::BoundTable, error::SqlError};
+use crate::bind::tree::BoundTable;
 
 /// A key that an insert needs to be vacant.
 struct NewKey {

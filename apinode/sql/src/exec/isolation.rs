@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use twofold_cluster_client::request::Isolation;
+use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
     error::ErrorCode, format::ClusterVersion, locking_scan::Contended, message::WhenLocked,
     metadata_lock::Intent, operation::LockMode,
@@ -10,8 +11,6 @@ use twofold_proto::{
 
 use super::{Consistency, Env, Snapshot, backend::Backend};
 use crate::{
-    error::SqlError,
-    expression::tree::Expr,
     plan::{operators::Scan, statement::Footprint},
     rewrite::conditions::contains,
 };

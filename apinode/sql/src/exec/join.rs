@@ -6,7 +6,15 @@
 use std::borrow::Cow;
 
 use twofold_cluster_client::query::QuerySource;
-use twofold_expr::{batch::Batch, bloom::BloomFilter, key, sort::SortKey};
+use twofold_expr::{
+    batch::Batch,
+    bloom::BloomFilter,
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    key,
+    sort::SortKey,
+    value::Datum,
+};
 
 use super::{
     BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Output, Sink,
@@ -18,12 +26,7 @@ use super::{
     sort::Sorter,
     spill::{Block, Partitions},
 };
-use crate::{
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
-    plan::operators::{Join, JoinKey, JoinKind, JoinMethod, Plan},
-    value::Datum,
-};
+use crate::plan::operators::{Join, JoinKey, JoinKind, JoinMethod, Plan};
 
 const LEFT: usize = 0;
 const RIGHT: usize = 1;

@@ -5,6 +5,7 @@ use twofold_cluster_client::{
     request::{Operations, Results},
     scan::program,
 };
+use twofold_expr::expression::{Context, tree::Expr};
 use twofold_proto::{
     filter::FilterBuilder,
     key::distribution_hash,
@@ -16,7 +17,6 @@ use twofold_proto::{
 use super::{Client, Flow, ResultWriter, rows::window_of, stored_row::Sent};
 use crate::{
     bind::tree::BoundTable,
-    expression::{Context, tree::Expr},
     plan::{
         operators::{Bounds, Node},
         point::{integer_key, integer_operands},

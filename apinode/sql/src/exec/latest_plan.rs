@@ -6,6 +6,11 @@ use std::{
     time::Duration,
 };
 
+use twofold_expr::{
+    expression::{datum_type, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::ids::TableId;
 
 use super::{
@@ -13,15 +18,12 @@ use super::{
     isolation::{locks_plain_reads, needs_transaction},
 };
 use crate::{
-    expression::{datum_type, tree::Expr},
     plan::{
         estimate::{average_share, is_range},
         operators::{Node, Plan, Preference, Scan},
         statement::Query,
     },
     rewrite::conditions::all_columns,
-    types::SqlType,
-    value::Datum,
 };
 
 /// How long a statement may reuse a plan that was made with statistics. Row counts are trusted for as long.

@@ -2,6 +2,7 @@
 
 use twofold_expr::{
     batch::Batch,
+    expression::{Binary, tree::Expr},
     program::{self, tree::Inner},
 };
 
@@ -9,10 +10,7 @@ use super::{
     Demand, Env, Halt, Opened, finished, hash_table::HashTable, pipeline::inline, scan::for_workers,
     trace::AccessReport,
 };
-use crate::{
-    expression::{Binary, tree::Expr},
-    plan::operators::{Join, JoinKey, JoinKind, JoinPushdown, Node, Plan, Scan},
-};
+use crate::plan::operators::{Join, JoinKey, JoinKind, JoinPushdown, Node, Plan, Scan};
 
 /// The memory of the rows that are sent to the workers. Their encoding is several times smaller.
 const BROADCAST_BYTES_MAX: usize = 2 << 20;

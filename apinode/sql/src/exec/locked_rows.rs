@@ -11,9 +11,10 @@ use twofold_proto::{
     evaluate::{Action, CurrentRow, evaluate_with},
     failure::Failure,
     ids::{TableId, Version},
-    operation::{Change, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow},
+    operation::{Change, Operation, OperationKind, OperationRef},
     range_lock::Release,
     range_write,
+    result::{ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -108,7 +109,7 @@ impl LockedRows {
     }
 
     /// Whether the deferred updates must be sent in a request of their own, before these operations.
-    pub fn must_flush_before(&self, operations: &[Operation]) -> bool {
+    pub(crate) fn must_flush_before(&self, operations: &[Operation]) -> bool {
         let unsent = self.unsent();
         // If the outcome of the request were unknown, sending the update again could overwrite the later write.
         let overwrites = |later: &Operation| {

@@ -5,15 +5,16 @@ use std::rc::Rc;
 use twofold_expr::{
     batch::Batch,
     bloom::BloomFilter,
+    error::SqlError,
+    expression::tree::Expr,
     key::{self, Fold},
     program::tree::KeyFilter,
+    value::Datum,
 };
 use twofold_proto::collation::Collator;
 
 use super::{Env, read::Path};
 use crate::{
-    error::SqlError,
-    expression::tree::Expr,
     plan::{
         access_path::has_collator,
         estimate,
@@ -21,7 +22,6 @@ use crate::{
         operators::{ColumnId, Scan},
     },
     rewrite::conditions::column,
-    value::Datum,
 };
 
 /// The combinations of values that some columns must have.

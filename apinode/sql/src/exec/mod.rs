@@ -9,7 +9,6 @@
 
 mod aggregate;
 mod apply;
-#[doc(hidden)]
 pub mod backend;
 mod band;
 mod client;
@@ -52,7 +51,6 @@ mod seek;
 mod short_range;
 mod sort;
 mod spill;
-#[doc(hidden)]
 pub mod statement;
 mod stored_call;
 mod stored_row;
@@ -70,13 +68,11 @@ mod written;
 
 use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{batch::Batch, error::SqlError, expression::Context};
 use twofold_proto::{error::Error, failure::Failure};
 
 pub use self::backend::LockUse;
-#[doc(hidden)]
 pub(crate) use self::key_read::KeyRead;
-#[doc(hidden)]
 pub use self::sample::current as table_statistics;
 pub use self::{
     backend::{
@@ -97,15 +93,12 @@ use self::{
 pub(crate) use self::{rebuild::uncovered_rows, unique::entry_table};
 use crate::{
     bind::tree::Order,
-    error::SqlError,
-    expression::Context,
     plan::{
         exact_range::KnownIndex,
         operators::{Node, Plan, Subquery},
         statement::Footprint,
     },
 };
-#[doc(hidden)]
 pub use {statement::Origin, stored_row::StoredRow};
 
 /// The rows at which an operator passes a batch on.
@@ -123,7 +116,7 @@ pub enum Halt {
     Failed(SqlError),
     /// The result cannot be sent to the client.
     Disconnected(io::Error),
-    /// A consumer needs no more rows. That consumer catches it, so [`execute`] never returns it.
+    /// A consumer needs no more rows. That consumer catches it, so `execute` never returns it.
     Enough,
 }
 
@@ -372,7 +365,7 @@ impl Output {
 
     /// Appends a row. Returns whether the batch is full and must be flushed.
     #[must_use]
-    fn push(&mut self, row: impl IntoIterator<Item = crate::value::Datum>) -> bool {
+    fn push(&mut self, row: impl IntoIterator<Item = twofold_expr::value::Datum>) -> bool {
         let bytes = &mut self.bytes;
         self.batch.push(row.into_iter().inspect(|value| *bytes += value.bytes()));
         self.batch.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES

@@ -5,6 +5,7 @@
 
 use std::{cell::Cell, io};
 
+use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -12,9 +13,7 @@ use twofold_proto::{
 
 use super::{Consistency, Halt, Pending, ResultWriter, backend::Backend};
 use crate::{
-    error::SqlError,
     plan::statement::Footprint,
-    value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
 

@@ -2,7 +2,12 @@
 
 use std::{cmp::Ordering, collections::VecDeque};
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{
+    batch::Batch,
+    budget::{Kept, size},
+    error::SqlError,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use super::{
@@ -11,12 +16,7 @@ use super::{
     read::{Path, key_index},
     scan::may_read_parts,
 };
-use crate::{
-    budget::{Kept, size},
-    error::SqlError,
-    plan::operators::Scan,
-    value::Datum,
-};
+use crate::plan::operators::Scan;
 
 /// The most written rows of a table that are merged. With more, the whole range is read and sorted instead.
 const ROWS_MAX: usize = 1024;

@@ -4,10 +4,11 @@
 //! would deadlock with a write that waited there. The write is therefore sent with [`Intent::Child`], for which a locked parent
 //! counts as missing. If that fails it, the parent is locked first and the write is repeated.
 
-use twofold_cluster_client::request::{End, Failure, Results};
+use twofold_cluster_client::request::{End, Results};
 use twofold_proto::{
     constraint::Relation,
     error::ErrorCode,
+    failure::Failure,
     format::ClusterVersion,
     key::encode_key,
     metadata_lock::Intent,

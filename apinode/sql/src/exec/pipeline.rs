@@ -3,6 +3,8 @@
 use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
+    error::SqlError,
+    expression::{Context, tree::Expr},
     group::aggregate::Grouping,
     key::Fold,
     program::{
@@ -10,6 +12,7 @@ use twofold_expr::{
         tree::{KeyFilter, Output, Program},
     },
     sort::{SortKey, compare_rows},
+    value::Datum,
 };
 use twofold_proto::format::ClusterVersion;
 
@@ -17,15 +20,12 @@ use super::{
     Env, Flow, Opened, Replies, Sink, isolation::Extent, range_locks::RangeLocks, sample, trace::timed,
 };
 use crate::{
-    error::SqlError,
-    expression::{Context, tree::Expr},
     plan::{
         estimate::matching_rows,
         nesting::index_led_by,
         operators::{Plan, Scan},
     },
     rewrite::conditions::{column, fold},
-    value::Datum,
 };
 
 /// A scan of more rows gains little from an optimistic snapshot, and is likely to meet a change.

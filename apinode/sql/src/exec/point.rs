@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{batch::Batch, expression::tree::Expr};
 use twofold_proto::operation::LockMode;
 
 use super::{
@@ -14,7 +14,6 @@ use super::{
     stored_row::{Sent, StoredRows},
 };
 use crate::{
-    expression::tree::Expr,
     plan::{
         operators::{ColumnId, Node, Plan, Scan},
         point::Point,

@@ -2,7 +2,14 @@
 //!
 //! Whatever could warn or fail there makes the primary decline the write. The statement then takes the general path.
 
-use twofold_expr::program::RowExpressions;
+use twofold_expr::{
+    defaults::{clock_for, current_time},
+    error::SqlError,
+    expression::tree::Expr,
+    program::RowExpressions,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     evaluate::EXPRESSION_COLUMN,
@@ -16,11 +23,8 @@ use super::{Env, KEYS_AT_ONCE, scan::for_workers};
 use crate::{
     bind::{
         Answer,
-        table::rows,
         tree::{BoundTable, Given, Statement},
     },
-    error::SqlError,
-    expression::tree::Expr,
     plan::{
         Access, Pushed, Wish,
         access_path::access,
@@ -33,8 +37,6 @@ use crate::{
         json_text::normalized,
         local_time::parses_dates,
     },
-    types::SqlType,
-    value::Datum,
 };
 
 type Assignments = [(usize, Option<Expr>)];
@@ -91,9 +93,8 @@ impl RowChanges {
                 if env.backend.cluster().version < ClusterVersion::V14 || table.schema.parts().is_some() {
                     return None;
                 }
-                let now = rows::clock_for(declared.sql_type, now, &context.time_zone);
-                changes
-                    .push((column as u16, NewValue::IfChanged(rows::current_time(now, declared.sql_type))));
+                let now = clock_for(declared.sql_type, now, &context.time_zone);
+                changes.push((column as u16, NewValue::IfChanged(current_time(now, declared.sql_type))));
             }
         }
         Some(RowChanges(changes))

@@ -4,6 +4,7 @@
 //! therefore locks its range only up to the first contended row, and waits for that row's key.
 
 use twofold_cluster_client::scan::{self, Ranges};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
@@ -22,10 +23,7 @@ use super::{
     read::{KEYS_AT_ONCE, Path},
     transaction::lock_failed,
 };
-use crate::{
-    error::{SqlError, codes},
-    plan::operators::Scan,
-};
+use crate::plan::operators::Scan;
 
 /// The rows that a scan waits for singly. It then queues for the rest of its range, so that writers cannot starve it.
 pub(super) const ROW_WAITS_MAX: u32 = 8;

@@ -6,6 +6,7 @@
 //! keys needs no scan: its writes require the statement's filter.
 
 use twofold_cluster_client::request::End;
+use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, FilterBuilder},
@@ -27,16 +28,12 @@ use super::{
     read::{Path, Reader},
     transaction::{LARGE_REQUEST_ROWS, REQUEST_BYTES, failed, head},
 };
-use crate::{
-    error::SqlError,
-    expression::tree::Expr,
-    plan::{
-        Access, Wish,
-        access_path::{Choice, choose},
-        estimate::without_effects,
-        operators::{Node, Plan, Scan},
-        sequence::references_itself,
-    },
+use crate::plan::{
+    Access, Wish,
+    access_path::{Choice, choose},
+    estimate::without_effects,
+    operators::{Node, Plan, Scan},
+    sequence::references_itself,
 };
 
 /// The most bytes of the ranges and the write that are sent to every worker.

@@ -7,14 +7,23 @@ use twofold_cluster_client::{
     request::Results,
     scan::{self, Ranges},
 };
-use twofold_expr::{batch::Batch, key, program::tree::KeyFilter};
+use twofold_expr::{
+    batch::Batch,
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    key,
+    program::tree::KeyFilter,
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
     ids::PartitionId,
     index::EntryRange,
     key::distribution_hash,
-    operation::{LockMode, ResultRef},
+    operation::LockMode,
+    result::ResultRef,
     schema::{Index, Schema},
     wire::Reader as Bytes,
 };
@@ -32,11 +41,7 @@ use super::{
 };
 use crate::{
     bind::{table::rows, tree::BoundTable},
-    budget::Kept,
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
     plan::{Unique, estimate::without_effects, operators::Scan},
-    value::Datum,
 };
 
 /// Rows that are read by key in one request.
@@ -265,7 +270,7 @@ impl<'e> Reader<'e> {
         }
     }
 
-    pub fn new_batch(&self, rows: usize) -> Batch {
+    pub(crate) fn new_batch(&self, rows: usize) -> Batch {
         let has_extra = self.scan.returns_key() || self.tidy_index().is_some();
         Batch::with_capacity(self.scan.read.len() + usize::from(has_extra), rows)
     }
@@ -285,12 +290,12 @@ impl<'e> Reader<'e> {
         Some(Datum::Binary([&start[..], key].concat()))
     }
 
-    pub fn key_value(&self, key: &[u8]) -> Option<Datum> {
+    pub(crate) fn key_value(&self, key: &[u8]) -> Option<Datum> {
         self.scan.returns_key().then(|| Datum::Binary(key.to_vec()))
     }
 
     /// Passes on the rows that satisfy the filter.
-    pub async fn emit(
+    pub(crate) async fn emit(
         &mut self,
         mut batch: Batch,
         is_filtered: bool,
@@ -319,12 +324,12 @@ impl<'e> Reader<'e> {
     }
 
     /// The most rows of the next request. It locks no more than a LIMIT will return.
-    pub fn request_rows(&self, most: usize) -> usize {
+    pub(crate) fn request_rows(&self, most: usize) -> usize {
         self.rows.filter(|_| self.locks).map_or(most, |rows| rows.clamp(1, most as u64) as usize)
     }
 
     /// Reads at most `most` of the first keys in one request, and lowers that number if the rows are too large.
-    pub async fn read_some(
+    pub(crate) async fn read_some(
         &self,
         keys: &[Vec<u8>],
         columns: &[u16],
@@ -343,7 +348,7 @@ impl<'e> Reader<'e> {
     }
 
     /// Reads rows by key. `seen` has the rows as an ordered scan found them; in a sorted scan, one that has moved since is skipped.
-    pub async fn by_keys(
+    pub(crate) async fn by_keys(
         &mut self,
         keys: &[Vec<u8>],
         mut seen: Option<(&Found, &mut Moves)>,
@@ -450,7 +455,7 @@ impl<'e> Reader<'e> {
     }
 
     /// The conditions that the rows of an ordered scan may still fail.
-    pub fn residual(&self) -> &'e [Expr] {
+    pub(crate) fn residual(&self) -> &'e [Expr] {
         if self.is_filtered { &[] } else { &self.scan.conditions }
     }
 

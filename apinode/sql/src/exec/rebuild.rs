@@ -6,17 +6,23 @@ mod rows;
 use std::{collections::BinaryHeap, fmt, rc::Rc, time::Duration};
 
 use twofold_cluster_client::{
-    request::{Answer, Failure, Isolation, Operations, Options, Request, Results},
+    request::{Answer, Isolation, Operations, Options, Request, Results},
     scan::Ranges,
+};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
 };
 use twofold_proto::{
     Durability,
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::{Epoch, TableId},
     index::EntryRange,
     limits::TRANSACTION_BYTES_MAX,
     message::{CatalogChange, Outcome, Status, Swap, changes_program},
-    operation::{Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Operation, OperationKind},
+    result::{ResultCode, ResultRef},
     schema::Schema,
     wire::Reader,
 };
@@ -26,11 +32,7 @@ use super::{
     IndexScan, Pending, Replies, Snapshot,
     transaction::{head, refused},
 };
-use crate::{
-    bind::tree::Conversion,
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
-};
+use crate::bind::tree::Conversion;
 
 /// The rows, and their bytes, at which writes to the shadow are sent.
 const WRITE_ROWS: usize = 1024;

@@ -4,19 +4,17 @@ use std::rc::Rc;
 
 use twofold_expr::{
     batch::Batch,
+    budget::Kept,
+    error::{SqlError, codes},
     key::{self, Fold, KeyTable},
+    value::Datum,
 };
 
 use super::{
     Demand, Env, Flow, Opened, Output, Sink,
     spill::{Block, PARTITIONS, Partitions, SpillFile, Spool, replay, reserve},
 };
-use crate::{
-    budget::Kept,
-    error::{SqlError, codes},
-    plan::operators::{Plan, Recursive},
-    value::Datum,
-};
+use crate::plan::operators::{Plan, Recursive};
 
 /// Identifies rows that the statement keeps for another node of its plan.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

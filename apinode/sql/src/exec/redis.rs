@@ -1,10 +1,16 @@
 //! Decodes Redis keys into rows. It holds one reply of head rows, and one reply of pages for each level of a tree.
 
 use twofold_cluster_client::request::Results;
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     limits::VALUE_BYTES_MAX,
-    operation::{Columns, Operation, OperationKind, ResultRef},
+    operation::{Columns, Operation, OperationKind},
+    result::ResultRef,
     schema::Schema,
     value::ValueRef,
     wire::Reader,
@@ -21,12 +27,9 @@ use twofold_redis::{
 use super::first_unlocked::key_of;
 use super::{Env, Flow, Opened, Output, Sink, isolation::ReadMode, read::needs_fewer_rows};
 use crate::{
-    budget::Kept,
-    error::{SqlError, codes},
     plan::operators::{Node, Plan, Scan},
     redis::{Decoding, Field, WITH_EXPIRY},
     row_expiry,
-    value::Datum,
 };
 
 /// The `kind` and `value` columns of a head row, and the `data` column of a page row.

@@ -1,19 +1,21 @@
 //! Operators that hold no rows: filter, projection, repetition and limit, and the sources that need no scan.
 
-use twofold_expr::batch::Batch;
-
-use super::{Demand, Env, Flow, Halt, Opened, Output, Pending, Sink, finished, open, scan::for_workers};
-use crate::{
+use twofold_expr::{
+    batch::Batch,
     budget::KeptRows,
     error::SqlError,
     expression::{Context, json::JsonTable, tree::Expr},
+    value::Datum,
+};
+
+use super::{Demand, Env, Flow, Halt, Opened, Output, Pending, Sink, finished, open, scan::for_workers};
+use crate::{
     plan::{
         operators::{Bounds, ColumnId, Plan, UNREAD},
         sequence::uses_variables,
     },
     rewrite::conditions::{column, conjunction},
     system::table::SystemTable,
-    value::Datum,
 };
 
 /// A value of at least this many bytes is charged to the statement's memory while its row is computed.

@@ -3,12 +3,10 @@
 use twofold_expr::{
     batch::Batch,
     key::{self, Fold},
-};
-
-use crate::{
-    plan::operators::{Node, Plan, Scan},
     value::Datum,
 };
+
+use crate::plan::operators::{Node, Plan, Scan};
 
 /// The position in the current run.
 pub(super) struct Runs {

@@ -8,6 +8,8 @@ use twofold_cluster_client::{
 };
 use twofold_expr::{
     batch::Batch,
+    error::SqlError,
+    expression::tree::Expr,
     program::{
         Reply,
         tree::{Output, Program},
@@ -18,8 +20,6 @@ use twofold_proto::filter::FilterBuilder;
 use super::{IndexScan, backend::Backend, read::decode};
 use crate::{
     bind::tree::BoundTable,
-    error::SqlError,
-    expression::tree::Expr,
     plan::statistics::{TableStatistics, sample_shape},
 };
 

@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 
 use twofold_cluster_client::query::QuerySource;
-use twofold_expr::program::{
-    cost::is_pushable_at,
-    tree::{KeyFilter, Output, Program},
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    program::{
+        cost::is_pushable_at,
+        tree::{KeyFilter, Output, Program},
+    },
 };
 use twofold_proto::{
     error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, message::WhenLocked,
@@ -27,8 +31,6 @@ use super::{
 };
 use crate::{
     bind::tree::Order,
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
     plan::{
         Access, Pushed, Wish,
         access_path::{Choice, choose},
@@ -447,7 +449,7 @@ pub(super) fn for_workers(condition: &Expr, context: &Context<'_>) -> Expr {
             let values = set
                 .values()
                 .iter()
-                .map(|value| Expr::Constant(value.clone(), crate::expression::datum_type(value)));
+                .map(|value| Expr::Constant(value.clone(), twofold_expr::expression::datum_type(value)));
             let list =
                 Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect::<Vec<_>>().into());
             list.collated_by(Some(comparison.collation))

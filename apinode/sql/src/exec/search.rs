@@ -7,11 +7,15 @@ use std::sync::Arc;
 use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
     program::{
         Reply,
         tree::{Output, Program},
     },
     search::{MATCH, TextQuery},
+    types::SqlType,
+    value::Datum,
 };
 use twofold_proto::{
     ids::IndexId,
@@ -30,15 +34,11 @@ use super::{
     trace::AccessReport,
 };
 use crate::{
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
     plan::{
         operators::Scan,
         search::{Searchable, index_of, searchable, usable_indexes},
     },
     rewrite::conditions::column,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The share of a vector index's lists that a search reads by default, and their least number.
@@ -121,7 +121,7 @@ impl Lookup {
         }
     }
 
-    pub fn is_approximate(&self) -> bool {
+    pub(crate) fn is_approximate(&self) -> bool {
         matches!(self.wanted, Wanted::Nearest(_))
     }
 

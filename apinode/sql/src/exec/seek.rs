@@ -6,22 +6,18 @@
 
 use twofold_cluster_client::scan::{Ranges, program};
 use twofold_expr::{
+    aggregate::AggregateKind,
     batch::Batch,
-    group::aggregate::Grouping,
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    group::aggregate::{Aggregate, Grouping},
     key::{self, Fold},
     program::tree::Output,
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::{
-    error::Error,
-    filter::FilterBuilder,
-    format::ClusterVersion,
-    ids::PartitionId,
-    index::EntryRange,
-    operation::{LockMode, ResultRef},
-    schema::Index,
-    value::Value,
-    wire::Reader as Bytes,
+    error::Error, filter::FilterBuilder, format::ClusterVersion, ids::PartitionId, index::EntryRange,
+    operation::LockMode, result::ResultRef, schema::Index, value::Value, wire::Reader as Bytes,
 };
 
 use super::{
@@ -32,9 +28,6 @@ use super::{
     trace::{AccessReport, measured},
 };
 use crate::{
-    bind::{AggregateKind, tree::Aggregate},
-    error::{SqlError, codes},
-    expression::tree::Expr,
     plan::{
         Access, Pushed, Wish,
         access_path::{Choice, choose, has_collator},

@@ -7,8 +7,10 @@
 use twofold_cluster_client::request::Results;
 use twofold_expr::{
     batch::Batch,
+    expression::{Context, tree::Expr},
     key::Fold,
     sort::{SortKey, compare_rows},
+    value::Datum,
 };
 use twofold_proto::{
     collation::{Collator, bytes_prefix},
@@ -27,10 +29,8 @@ use super::{
 };
 use crate::{
     bind::tree::BoundTable,
-    expression::{Context, tree::Expr},
     plan::operators::{Node, Plan},
     rewrite::conditions::column,
-    value::Datum,
 };
 
 /// Whether a query's result comes from one reply.

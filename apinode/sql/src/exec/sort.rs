@@ -4,8 +4,12 @@ use std::collections::VecDeque;
 
 use twofold_expr::{
     batch::Batch,
+    budget::Kept,
+    error::SqlError,
+    expression::tree::Expr,
     program,
     sort::{Prefix, SortKey, compare_rows},
+    value::Datum,
 };
 
 use super::{
@@ -16,12 +20,8 @@ use super::{
     spill::{Block, SpillFile, block_bytes},
 };
 use crate::{
-    budget::Kept,
-    error::SqlError,
-    expression::tree::Expr,
     plan::operators::{Node, Plan, Sort},
     rewrite::conditions::column,
-    value::Datum,
 };
 
 /// The rows that are sorted at once.

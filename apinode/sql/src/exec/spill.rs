@@ -4,16 +4,14 @@ use std::{cell::Cell, rc::Rc};
 
 use twofold_expr::{
     batch::Batch,
+    budget::Kept,
     codec::{put_batch, read_batch},
+    error::{SqlError, codes},
+    value::Datum,
 };
 use twofold_proto::wire::Reader;
 
 use super::{Env, TempFile};
-use crate::{
-    budget::Kept,
-    error::{SqlError, codes},
-    value::Datum,
-};
 
 /// The number of partitions into which a hash operator splits its input.
 pub(super) const PARTITIONS: usize = 32;
@@ -49,7 +47,7 @@ impl Block {
     }
 
     /// Its rows.
-    pub async fn into_batch(self) -> Result<Batch, SqlError> {
+    pub(crate) async fn into_batch(self) -> Result<Batch, SqlError> {
         match self {
             Block::Memory(batch) => Ok(batch),
             block => block.read().await,

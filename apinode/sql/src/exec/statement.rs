@@ -7,6 +7,14 @@ use std::{
     rc::Rc,
 };
 
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::{Context, GivenValue},
+    sql_mode::SqlMode,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
@@ -31,14 +39,8 @@ use crate::{
         expressions::variable_copies::VariableCopies,
         tree::{BoundTable, Statement},
     },
-    budget::Kept,
     counter::Counter,
-    error::{SqlError, codes},
-    expression::{Context, GivenValue},
     plan::{exact_range::KnownIndex, operators::Subquery, optimize::Facts, statement::Query},
-    sql_mode::SqlMode,
-    types::SqlType,
-    value::Datum,
     wire::result::{DefinitionCache, Done, ResultColumn},
 };
 
@@ -47,7 +49,7 @@ use crate::{
 pub struct Compiled {
     statement: Statement,
     /// The binder's warnings about a table definition, which each execution reports.
-    pub warnings: Vec<(crate::expression::Level, SqlError)>,
+    pub warnings: Vec<(twofold_expr::expression::Level, SqlError)>,
     /// Set if the plan depends on neither values nor statistics.
     query: OnceCell<Rc<Query>>,
     /// Otherwise its latest plan.
@@ -59,25 +61,21 @@ pub struct Compiled {
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
     /// The rules of a LOAD DATA.
-    #[doc(hidden)]
     pub loader: Option<Box<crate::loader::Loader>>,
     /// Its further clauses.
-    #[doc(hidden)]
     pub extras: crate::bind::Extras,
     /// The charge for a long statement, which no cache keeps.
-    pub(crate) memory: RefCell<Option<crate::budget::Kept>>,
+    pub(crate) memory: RefCell<Option<twofold_expr::budget::Kept>>,
     origin: Option<Origin>,
     backoff: Backoff,
     known_index: KnownIndex,
     /// Whether its placeholders stand for the literals of a text, which expects a plan that suits their values.
     pub(crate) replaces_literals: Cell<bool>,
     /// The time of `NOW()`, in a statement that is bound for one execution. Defaults and triggers must use it too.
-    #[doc(hidden)]
     pub bound_at: Option<i64>,
 }
 
 /// The catalog as a statement's binder saw it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Origin {
     /// The catalog's version.
@@ -92,14 +90,12 @@ pub struct Origin {
 
 impl Compiled {
     /// Records what it was bound against.
-    #[doc(hidden)]
     #[must_use]
-    pub fn with_origin(self, origin: Origin) -> Compiled {
+    pub(crate) fn with_origin(self, origin: Origin) -> Compiled {
         Compiled { origin: Some(origin), ..self }
     }
 
     /// What it was bound against, if that was recorded.
-    #[doc(hidden)]
     pub fn origin(&self) -> Option<&Origin> {
         self.origin.as_ref()
     }
@@ -120,7 +116,7 @@ impl Compiled {
 
     /// Sets [`Compiled::program_tables`].
     #[must_use]
-    pub fn with_program_tables(self, program_tables: Option<Rc<[String]>>) -> Compiled {
+    pub(crate) fn with_program_tables(self, program_tables: Option<Rc<[String]>>) -> Compiled {
         Compiled { program_tables, ..self }
     }
 }

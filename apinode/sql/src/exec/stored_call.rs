@@ -1,7 +1,6 @@
-//! Evaluates expressions that call stored functions. [`crate::expression::stored_call`] explains how they wait.
+//! Evaluates expressions that call stored functions. [`twofold_expr::expression::stored_call`] explains how they wait.
 
-use super::{Env, Opened, Output, rows::all_hold};
-use crate::{
+use twofold_expr::{
     error::SqlError,
     expression::{
         Context,
@@ -9,8 +8,10 @@ use crate::{
         tree::Expr,
         user_lock,
     },
-    plan::operators::ColumnId,
 };
+
+use super::{Env, Opened, Output, rows::all_hold};
+use crate::plan::operators::ColumnId;
 
 impl Env<'_> {
     /// Whether one of these expressions calls a stored function.

@@ -1,9 +1,10 @@
 //! Rows that stay in the bytes of their reply until they are encoded for the client.
 
 use twofold_cluster_client::request::Results;
+use twofold_expr::{charset::Charset, value::Datum};
 use twofold_proto::{
     error::Error,
-    operation::{ResultRef, ReturnedRow},
+    result::{ResultRef, ReturnedRow},
     value::{RawValue, ValueRef},
     wire::Reader,
 };
@@ -11,9 +12,7 @@ use twofold_proto::{
 use super::Halt;
 use crate::{
     bind::tree::BoundTable,
-    charset::Charset,
     plan::operators::Scan,
-    value::Datum,
     wire::{
         packet::{Packets, Put},
         result::{ResultColumn, begin_binary_row, put_binary, put_text, set_binary_null},
@@ -112,7 +111,6 @@ fn converted(sent: Sent<'_>, at: usize, value: ValueRef<'_>) -> Datum {
 }
 
 /// A row of a result whose columns are all stored ones.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct StoredRow<'r> {
     sent: &'r Sent<'r>,

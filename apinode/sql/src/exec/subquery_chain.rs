@@ -10,7 +10,9 @@ use std::{
     ops::Range,
 };
 
-use twofold_expr::{batch::Batch, key::Fold};
+use twofold_expr::{
+    batch::Batch, budget::Kept, error::SqlError, expression::tree::Expr, key::Fold, value::Datum,
+};
 
 use super::{
     BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink,
@@ -20,15 +22,9 @@ use super::{
     rows::all_hold,
     spill::{Block, SpillFile, block_bytes, reserve},
 };
-use crate::{
-    budget::Kept,
-    error::SqlError,
-    expression::tree::Expr,
-    plan::{
-        operators::{ColumnId, Join, JoinKind, Node, Plan},
-        sequence::uses_variables,
-    },
-    value::Datum,
+use crate::plan::{
+    operators::{ColumnId, Join, JoinKind, Node, Plan},
+    sequence::uses_variables,
 };
 
 /// Fewer joins copy little, and as separate operators they can partition their inputs on disk.

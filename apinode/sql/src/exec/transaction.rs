@@ -1,16 +1,20 @@
 //! The executor's view of a transaction, and its requests by key.
 
 use twofold_cluster_client::request::{End, Results};
+use twofold_expr::{
+    error::{SqlError, codes},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::WhenLocked,
-    operation::{
-        Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef,
-    },
+    operation::{Change, Columns, LockMode, Operation, OperationKind, OperationRef},
     range_lock::Release,
+    result::{Refusal, ResultCode, ResultRef},
     schema::Schema,
     wire::Reader,
 };
@@ -19,12 +23,7 @@ use super::{
     Consistency, Env, Flow, Halt, LockUse, Position, Route, Snapshot, Written,
     duplicate_entry::duplicate_entry, isolation::ReadMode,
 };
-use crate::{
-    bind::{table::rows, tree::BoundTable},
-    error::{SqlError, codes},
-    types::SqlType,
-    value::Datum,
-};
+use crate::bind::{table::rows, tree::BoundTable};
 
 /// The most rows and bytes of a request in a statement that locks or changes many rows.
 pub(super) const LARGE_REQUEST_ROWS: usize = 2048;
@@ -460,7 +459,8 @@ pub(super) fn failed(table: &BoundTable, operations: &[Operation], failure: Fail
     match (failure.error.code, operation) {
         (ErrorCode::DuplicateKey, Some(operation)) => duplicate(table, operation),
         (ErrorCode::DuplicateEntry, _)
-            if let Some([name, index, values]) = crate::error::duplicate_parts(&failure.error.text)
+            if let Some([name, index, values]) =
+                twofold_expr::error::duplicate_parts(&failure.error.text)
                 && name == table.schema.name
                 && let Some(index) = table.schema.index_named(index) =>
         {

@@ -1,18 +1,7 @@
 //! Writes that fire triggers. They go row by row, because each trigger must see the rows before its own.
 
-use twofold_proto::{
-    error::Error,
-    operation::{Operation, OperationKind},
-    stored_program::TriggerEvent,
-    value::Value,
-};
-
-use super::{Env, Firing, isolation::ReadMode, update::RowUpdate, write};
-use crate::{
-    bind::{
-        table::rows,
-        tree::{BoundTable, Insert},
-    },
+use twofold_expr::{
+    defaults::clock_for,
     error::SqlError,
     expression::{
         Context,
@@ -21,6 +10,18 @@ use crate::{
     },
     types::SqlType,
     value::Datum,
+};
+use twofold_proto::{
+    error::Error,
+    operation::{Operation, OperationKind},
+    stored_program::TriggerEvent,
+    value::Value,
+};
+
+use super::{Env, Firing, isolation::ReadMode, update::RowUpdate, write};
+use crate::bind::{
+    table::rows,
+    tree::{BoundTable, Insert},
 };
 
 /// A stored row as a trigger sees it, in the session's time zone and with each JSON column as SQL shows it.
@@ -63,7 +64,7 @@ fn preview(
         let value = match own.filter(|_| !declared.is_generated()) {
             Some(Datum::Null) => None,
             Some(datum) => Some(stored_value(datum, definition, declared.sql_type, number, &quiet)?),
-            None => rows::default(table, column, rows::clock_for(declared.sql_type, now, &context.time_zone))
+            None => rows::default(table, column, clock_for(declared.sql_type, now, &context.time_zone))
                 .ok()
                 .flatten(),
         };

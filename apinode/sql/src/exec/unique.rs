@@ -2,13 +2,20 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use twofold_cluster_client::request::{End, Failure, Results};
+use twofold_cluster_client::request::{End, Results};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Level, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::TableId,
     message::WhenLocked,
     metadata_lock::Intent,
-    operation::{Columns, LockMode, Operation, OperationKind, ResultRef},
+    operation::{Columns, LockMode, Operation, OperationKind},
+    result::ResultRef,
     row::encode_row,
     schema::{Index, Schema},
     stored_program::TriggerEvent,
@@ -30,13 +37,10 @@ use crate::{
         table::rows,
         tree::{BoundTable, Conflict, Insert},
     },
-    error::{SqlError, codes},
-    expression::{Level, tree::Expr},
     plan::{
         access_path::{Held, held},
         tally::Effect,
     },
-    value::Datum,
 };
 
 /// How often entries are looked up whose rows have others by the time that they are read.

@@ -1,18 +1,17 @@
 //! Writes new values to rows that are locked. A row whose primary key changes is deleted and inserted again.
 
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::Error,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    operation::{Change, Columns, LockMode, Operation, OperationKind, ResultRef},
+    operation::{Change, Columns, LockMode, Operation, OperationKind},
+    result::ResultRef,
     value::{Value, ValueRef},
     wire::Reader,
 };
 
 use super::{Env, transaction::LARGE_REQUEST_ROWS, write::update_of};
-use crate::{
-    bind::{table::rows, tree::BoundTable},
-    error::{SqlError, codes},
-};
+use crate::bind::{table::rows, tree::BoundTable};
 
 /// The new values of one row.
 #[derive(Clone, Debug)]

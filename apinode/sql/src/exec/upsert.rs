@@ -3,11 +3,18 @@
 //! The coordinator locks the new row's keys in the order in which MySQL checks them, and updates the first duplicate or inserts the
 //! row. If it meets anything unexpected, it changes nothing, and the general path takes over.
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Function, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     filter::Comparison,
     message::WhenLocked,
-    operation::{Columns, LockMode, Operation, OperationKind, ResultCode},
+    operation::{Columns, LockMode, Operation, OperationKind},
+    result::ResultCode,
     schema::Schema,
     unique::{LOOKUPS_AT_ONCE, entry_keys},
     value::Value,
@@ -22,12 +29,8 @@ use super::{
 };
 use crate::{
     bind::{table::rows, tree::BoundTable},
-    error::SqlError,
-    expression::{Function, tree::Expr},
     plan::tally::{Effect, RowId},
     rewrite::conditions::contains,
-    types::SqlType,
-    value::Datum,
 };
 
 type Assignment = (usize, Option<Expr>);

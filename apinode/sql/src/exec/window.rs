@@ -8,7 +8,7 @@ mod buffer;
 mod partition;
 mod sliding;
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{batch::Batch, expression::tree::Expr, value::Datum};
 
 use self::{
     buffer::Buffer,
@@ -16,11 +16,7 @@ use self::{
     sliding::Sliding,
 };
 use super::{Env, Flow, Opened, Output, Sink};
-use crate::{
-    bind::tree::{FrameBound, Window, WindowFunction},
-    expression::tree::Expr,
-    value::Datum,
-};
+use crate::bind::tree::{FrameBound, Window, WindowFunction};
 
 /// Appends one column for each of `windows`. The input is sorted by their common partition and order.
 pub(super) fn open<'e>(input: Opened<'e>, windows: &'e [Window]) -> Opened<'e> {

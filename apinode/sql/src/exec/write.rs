@@ -1,9 +1,17 @@
 //! UPDATE and DELETE.
 
-use twofold_expr::batch::Batch;
+use twofold_expr::{
+    batch::Batch,
+    defaults::{clock_for, current_time},
+    error::{SqlError, codes},
+    expression::{Context, Level, store::value_for_missing, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
-    operation::{Change, Operation, OperationKind, ResultCode},
+    operation::{Change, Operation, OperationKind},
+    result::ResultCode,
     value::Value,
 };
 
@@ -25,17 +33,12 @@ use crate::{
         tree::{BoundTable, Statement},
     },
     counter::Counter,
-    error::{SqlError, codes},
-    expression::store::value_for_missing,
-    expression::{Context, Level, tree::Expr},
     plan::{
         range::is_indexed,
         sequence::limit_after_cascades,
         statement::{Query, Target},
     },
     rewrite::conditions::contains,
-    types::SqlType,
-    value::Datum,
     wire::result::Done,
 };
 
@@ -373,7 +376,7 @@ pub(super) fn assign(
     allows_null: bool,
     context: &Context<'_>,
 ) -> Result<(Vec<Datum>, Vec<Option<Value>>), SqlError> {
-    let now = |of| rows::clock_for(of, now, &context.time_zone);
+    let now = |of| clock_for(of, now, &context.time_zone);
     let mut values: Vec<Option<Value>> = vec![None; table.columns.len()];
     // Each sees what those before it did, but for subqueries, whose answers stand behind the row.
     for (column, expr) in assignments {
@@ -418,13 +421,13 @@ pub(super) fn derive(
     number: usize,
     context: &Context<'_>,
 ) -> Result<bool, SqlError> {
-    let (width, now) = (table.columns.len(), |of| rows::clock_for(of, now, &context.time_zone));
+    let (width, now) = (table.columns.len(), |of| clock_for(of, now, &context.time_zone));
     if current[..width] == row[..width] {
         return Ok(false);
     }
     for (index, declared) in table.columns.iter().enumerate() {
         if declared.update_now && values[index].is_none() {
-            let value = rows::current_time(now(declared.sql_type), declared.sql_type);
+            let value = current_time(now(declared.sql_type), declared.sql_type);
             current[index] =
                 Datum::from_column(value.borrowed(), declared.sql_type.column_type(), declared.sql_type);
             values[index] = Some(value);

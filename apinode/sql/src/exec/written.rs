@@ -7,18 +7,11 @@ use std::{
 };
 
 use twofold_cluster_client::request::Results;
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
-    constraint::CascadedRow,
-    ids::TableId,
-    index::EntryRange,
-    operation::{Operation, ResultRef},
-    range_write::RangeResult,
-    routine::RoutineResult,
-    schema::Schema,
-    wire::Reader,
+    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, range_write::RangeResult,
+    result::ResultRef, routine::RoutineResult, schema::Schema, wire::Reader,
 };
-
-use crate::error::{SqlError, codes};
 
 /// The memory of one transaction's keys.
 const BYTES_MAX: usize = 256 << 20;
@@ -49,7 +42,7 @@ impl Written {
     }
 
     /// Records only which tables are written. This suffices for a transaction of one statement, which starts no scan after a write.
-    pub fn tables_only() -> Written {
+    pub(crate) fn tables_only() -> Written {
         Written::with_capacity(0)
     }
 

@@ -1,11 +1,9 @@
 //! The rows of `information_schema` for foreign keys and CHECK constraints.
 
+use twofold_expr::value::Datum;
 use twofold_proto::{constraint::CheckState, schema::Schema};
 
-use crate::{
-    bind::{PRIMARY, TableName, definitions::constraint::published},
-    value::Datum,
-};
+use crate::bind::{PRIMARY, TableName, definitions::constraint::published};
 
 /// For `TABLE_CONSTRAINTS`.
 pub(super) fn table_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {

@@ -1,6 +1,6 @@
 //! The rows of `KEYWORDS`, by which drivers decide which names to quote.
 
-use crate::value::Datum;
+use twofold_expr::value::Datum;
 
 /// The reserved words of MySQL 8.4.
 const RESERVED: &str = "\

@@ -1,7 +1,8 @@
 //! The names and columns of the tables of `information_schema`, which are those of MySQL 8.4.
 
+use twofold_expr::types::SqlType;
+
 use super::View;
-use crate::types::SqlType;
 
 /// By name, ascending. A column is a short text unless a type follows its name; see [`column`].
 pub(crate) const ALL: [(&str, View, &str); 30] = [

@@ -2,12 +2,12 @@
 
 use std::iter;
 
+use twofold_expr::value::Datum;
 use twofold_proto::schema::Schema;
 
 use crate::{
     bind::{TableName, table_text::placement},
     parse::logical_partitions::LogicalPartitions,
-    value::Datum,
 };
 
 /// One row for each logical partition of a table, or else one for the table.

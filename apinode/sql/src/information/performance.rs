@@ -1,6 +1,8 @@
 //! The tables of `performance_schema`.
 
-use crate::{bind::TableName, parse::digest::TEXT_MAX, types::SqlType};
+use twofold_expr::types::SqlType;
+
+use crate::{bind::TableName, parse::digest::TEXT_MAX};
 
 /// The database's name.
 pub const DATABASE: &str = "performance_schema";

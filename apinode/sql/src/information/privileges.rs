@@ -1,11 +1,12 @@
 //! The rows that describe the privileges of accounts.
 
+use twofold_expr::value::Datum;
+
 use super::View;
 use crate::{
     account::{Account, Grants},
     privilege::{Level, Privilege, Privileges},
     role::Roles,
-    value::Datum,
 };
 
 /// The position of PRIVILEGES in `COLUMNS`.
@@ -119,7 +120,7 @@ pub(crate) fn role_rows(view: View, account: &Account, roles: &Roles, grants: &G
 }
 
 /// Fills in PRIVILEGES in rows of `COLUMNS`, and removes the rows of tables whose columns the account cannot use.
-pub fn restrict_columns(rows: &mut Vec<Vec<Datum>>, grants: &Grants) {
+pub(crate) fn restrict_columns(rows: &mut Vec<Vec<Datum>>, grants: &Grants) {
     rows.retain_mut(|row| {
         let [database, table, column] = [1, 2, 3].map(|position| row[position].text());
         let held = (grants.on_table(&database, &table) | grants.on_column(&database, &table, &column))

@@ -2,6 +2,7 @@
 
 use std::{iter, sync::Arc};
 
+use twofold_expr::{collator, declared::type_text, sql_mode::SqlMode, types::SqlType, value::Datum};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     stored_program::{ProgramKind, StoredProgram},
@@ -11,14 +12,10 @@ use super::defined_column_rows;
 use crate::{
     account::Account,
     bind::TableName,
-    collator,
     parse::text::quoted,
     privilege::{Privilege, Privileges},
     program::{Mode, Program},
     session::{Identity, Session},
-    sql_mode::SqlMode,
-    types::{SqlType, type_text},
-    value::Datum,
 };
 
 /// The account of a program's definer.
@@ -69,7 +66,6 @@ pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option
 }
 
 /// A program's CREATE statement.
-#[doc(hidden)]
 pub fn create_statement(stored: &StoredProgram) -> String {
     if let Some(event) = crate::event::Event::from_stored(stored).as_ref().map(crate::event::create_statement)
     {
@@ -131,7 +127,7 @@ fn type_columns(column: &ColumnDef) -> Vec<Datum> {
 }
 
 /// A routine's row in ROUTINES.
-pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
+pub(crate) fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
     let stored = &*program.stored;
     let mut row = [&stored.name, "def", &stored.database, &stored.name, stored.kind.keyword()]
         .map(Datum::from)
@@ -153,7 +149,7 @@ pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
 }
 
 /// A routine's rows in PARAMETERS. A function's result comes first.
-pub fn parameter_rows(program: &Program) -> Vec<Vec<Datum>> {
+pub(crate) fn parameter_rows(program: &Program) -> Vec<Vec<Datum>> {
     let stored = &*program.stored;
     let row = |position: u64, mode: Datum, name: Datum, column: &ColumnDef| {
         let mut row = ["def", &stored.database, &stored.name].map(Datum::from).to_vec();
@@ -174,7 +170,7 @@ pub fn parameter_rows(program: &Program) -> Vec<Vec<Datum>> {
 }
 
 /// The rows in TRIGGERS for the triggers of one table, in the order in which they fire. `mysqldump` creates them in that order.
-pub fn trigger_rows(triggers: &[Arc<StoredProgram>], session: &Session) -> Vec<Vec<Datum>> {
+pub(crate) fn trigger_rows(triggers: &[Arc<StoredProgram>], session: &Session) -> Vec<Vec<Datum>> {
     let mut all: Vec<_> =
         triggers.iter().filter_map(|stored| Some((stored.activation.as_ref()?, stored))).collect();
     all.sort_by_key(|(on, _)| (on.event, on.after));

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use twofold_expr::value::Datum;
 use twofold_proto::schema::Schema;
 
 use super::{View, keys, statistics_rows};
-use crate::{bind::TableName, plan::statistics::TableStatistics, system::TableUsage, value::Datum};
+use crate::{bind::TableName, plan::statistics::TableStatistics, system::TableUsage};
 
 /// InnoDB's page, of which all its sizes are multiples.
 const PAGE_BYTES: u64 = 16 << 10;
@@ -15,7 +16,7 @@ const CARDINALITY: &str = "CARDINALITY";
 
 /// The size of one replica of a table.
 #[derive(Clone, Copy, Debug)]
-pub struct TableSize {
+pub(crate) struct TableSize {
     rows: u64,
     data_bytes: u64,
     index_bytes: u64,
@@ -50,22 +51,22 @@ pub(crate) fn position(view: View, column: &str) -> Option<usize> {
 }
 
 /// Whether a query reads one of these columns, given whether it reads each of the view's.
-pub fn reads_any(view: View, columns: &[&str], is_read: &[bool]) -> bool {
+pub(crate) fn reads_any(view: View, columns: &[&str], is_read: &[bool]) -> bool {
     view.columns().iter().zip(is_read).any(|((name, _), is_read)| *is_read && columns.contains(&&**name))
 }
 
 /// Whether a query needs [`add_sizes`].
-pub fn reads_sizes(view: View, is_read: &[bool]) -> bool {
+pub(crate) fn reads_sizes(view: View, is_read: &[bool]) -> bool {
     matches!(view, View::Tables | View::Partitions) && reads_any(view, &SIZE_COLUMNS, is_read)
 }
 
 /// Whether a query needs [`index_rows`].
-pub fn reads_cardinality(view: View, is_read: &[bool]) -> bool {
+pub(crate) fn reads_cardinality(view: View, is_read: &[bool]) -> bool {
     view == View::Statistics && reads_any(view, &[CARDINALITY], is_read)
 }
 
 /// Completes rows of `TABLES` or `PARTITIONS`.
-pub fn add_sizes(view: View, rows: &mut [Vec<Datum>], sizes: &BTreeMap<TableName, TableSize>) {
+pub(crate) fn add_sizes(view: View, rows: &mut [Vec<Datum>], sizes: &BTreeMap<TableName, TableSize>) {
     let positions = SIZE_COLUMNS.map(|column| position(view, column));
     for row in rows.iter_mut().filter(|row| view != View::Partitions || row[3].is_null()) {
         if let Some(size) = sizes.get(&TableName { database: row[1].text(), table: row[2].text() }) {
@@ -86,7 +87,7 @@ pub(crate) fn add_partition_sizes(rows: &mut [Vec<Datum>], counts: &[u64], table
 }
 
 /// Like [`statistics_rows`], with the estimated number of distinct values in each prefix of each key.
-pub fn index_rows(
+pub(crate) fn index_rows(
     name: &TableName,
     schema: &Schema,
     statistics: Option<&TableStatistics>,

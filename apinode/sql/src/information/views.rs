@@ -1,16 +1,16 @@
 //! The rows that describe a stored view.
 
+use twofold_expr::value::Datum;
 use twofold_proto::sql_view::SqlView;
 
 use super::own_table_row;
 use crate::{
     bind::TableName,
     parse::{text::quoted, view::CheckOption},
-    value::Datum,
 };
 
 /// The client character set that is reported for every view. Definitions are stored in UTF-8, whatever their client sent.
-pub const CLIENT_CHARSET: &str = "utf8mb4";
+pub(crate) const CLIENT_CHARSET: &str = "utf8mb4";
 
 /// The view's CREATE statement, with this quoted name and this form of its query.
 pub fn create_statement(view: &SqlView, mut shown: String, query: &str) -> String {
@@ -26,7 +26,7 @@ pub fn create_statement(view: &SqlView, mut shown: String, query: &str) -> Strin
 }
 
 /// The view's row in `TABLES`.
-pub fn table_row(name: &TableName) -> Vec<Datum> {
+pub(crate) fn table_row(name: &TableName) -> Vec<Datum> {
     let mut row = own_table_row(&name.database, &name.table);
     let comment = row.len() - 1;
     (row[3], row[comment]) = ("VIEW".into(), "VIEW".into());
@@ -34,13 +34,12 @@ pub fn table_row(name: &TableName) -> Vec<Datum> {
 }
 
 /// Removes the query from the text of a view, for a user who may not see it.
-#[doc(hidden)]
-pub fn hide_query(view: &mut SqlView) {
+pub(crate) fn hide_query(view: &mut SqlView) {
     view.query = CheckOption::split(&view.query).1.map_or("", CheckOption::clause).to_owned();
 }
 
 /// The view's row in `VIEWS`.
-pub fn view_row(name: &TableName, view: &SqlView, is_updatable: bool) -> Vec<Datum> {
+pub(crate) fn view_row(name: &TableName, view: &SqlView, is_updatable: bool) -> Vec<Datum> {
     let updatable = if is_updatable { "YES" } else { "NO" };
     let definer = format!("{}@{}", view.definer_user, view.definer_host);
     let security = if view.invoker { "INVOKER" } else { "DEFINER" };

@@ -1,9 +1,10 @@
 //! Statements about users, after their first words.
 
+use twofold_expr::error::SqlError;
+
 use super::{Parse, Parser, Scanner, Syntax, lexer::Kind};
 use crate::{
     account::{Account, AccountStatement, Described, LOCALHOST, Options, Who},
-    error::SqlError,
     role::RoleChoice,
     wire::password::{Method, StoredPassword},
 };

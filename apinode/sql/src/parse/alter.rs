@@ -1,9 +1,9 @@
 //! ALTER TABLE and the other statements that change existing tables or databases, after their first words.
 
 use sqlparser::ast::{self, ObjectName};
+use twofold_expr::error::{SqlError, codes};
 
 use super::{Parse, Parser, Syntax};
-use crate::error::{SqlError, codes};
 
 /// A statement that changes existing tables or databases.
 #[derive(Clone, PartialEq, Debug)]

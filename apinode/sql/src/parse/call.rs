@@ -6,9 +6,9 @@ use sqlparser::ast::{
     self, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
     ObjectName, Value, WindowFrameBound, WindowFrameUnits,
 };
+use twofold_expr::error::SqlError;
 
 use super::{Parse, Parser, Scanner, lexer::Kind};
-use crate::error::SqlError;
 
 /// The words after `FROM FIRST` or `FROM LAST` of NTH_VALUE, which tell it from a FROM clause.
 const AFTER_DIRECTION: [&str; 3] = ["OVER", "RESPECT NULLS", "IGNORE NULLS"];

@@ -5,6 +5,7 @@ use sqlparser::{
     keywords::Keyword,
     tokenizer::{Token, Word},
 };
+use twofold_expr::error::SqlError;
 use twofold_proto::disk_table::Storage;
 
 use super::{
@@ -12,7 +13,6 @@ use super::{
     key::{primary_key, unique_key},
     scanner::string,
 };
-use crate::error::SqlError;
 
 /// An attribute of a column that the tree has no variant for. It is held as its words, in [`ColumnOption::DialectSpecific`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

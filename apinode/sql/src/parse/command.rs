@@ -33,7 +33,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub fn is_schema_change(&self) -> bool {
+    pub(crate) fn is_schema_change(&self) -> bool {
         matches!(self, Command::DefineEvent(_) | Command::DropEvent { .. })
     }
 }

@@ -1,9 +1,9 @@
 //! The types of columns, variables and casts. The binder checks their names and lengths.
 
 use sqlparser::ast::{self, CharacterLength, DataType, ExactNumberInfo, Ident, ObjectName, TimezoneInfo};
+use twofold_expr::{error::SqlError, expression::string::unhex, sql_mode::SqlMode};
 
 use super::{Parse, Parser, lexer::Kind};
-use crate::{error::SqlError, expression::function::unhex, sql_mode::SqlMode};
 
 /// Words that continue the name of a type, as in `NATIONAL CHAR VARYING`.
 const NAME_WORDS: [&str; 7] =

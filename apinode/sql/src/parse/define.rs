@@ -4,13 +4,13 @@ use sqlparser::ast::{
     self, AlterTableAlgorithm, AlterTableLock, AlterTableOperation, Expr, Ident, ObjectType, SqlOption,
     Statement, StorageType, helpers::stmt_create_table::CreateTableBuilder,
 };
+use twofold_expr::error::SqlError;
 
 use super::{
     Parse, Parser, Syntax,
     alter::{Algorithm, Clause, Lock},
     statement::tree,
 };
-use crate::error::SqlError;
 
 /// The key of that option in the tree. Its value is `MEMORY`, `DISK` or `DEFAULT`.
 pub(crate) const DURABILITY: &str = "DURABILITY";

@@ -1,7 +1,8 @@
 //! The table option `TTL = column + INTERVAL count unit`.
 
+use twofold_expr::{error::SqlError, sql_mode::SqlMode, time_zone::TimeZone};
+
 use super::{Parse, Parser, scanner::Scanner, text::quoted};
-use crate::{error::SqlError, sql_mode::SqlMode, time_zone::TimeZone};
 
 const UNITS: [&str; 8] = ["SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "QUARTER", "YEAR"];
 

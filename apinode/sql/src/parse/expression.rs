@@ -10,6 +10,7 @@
 //! | `simple_expr` | unary `+` `-` `~` `!` `BINARY`, then `COLLATE` |
 
 use sqlparser::ast::{self, BinaryOperator, DateTimeField, Expr, UnaryOperator};
+use twofold_expr::sql_mode::SqlMode;
 
 use super::{
     Parse, Parser,
@@ -17,7 +18,6 @@ use super::{
     lexer::Kind,
     parser::{DEPTH_MAX, overrun},
 };
-use crate::sql_mode::SqlMode;
 
 /// Operators on a path from the root of an expression to a leaf. Binding and evaluation recurse this deep.
 const HEIGHT_MAX: usize = 1100;

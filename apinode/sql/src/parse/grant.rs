@@ -1,9 +1,10 @@
 //! GRANT, REVOKE and SHOW PRIVILEGES.
 
+use twofold_expr::error::{SqlError, codes};
+
 use super::{Parse, Parser, Syntax};
 use crate::{
     account::{AccountStatement, Privilege as Clause},
-    error::{SqlError, codes},
     name::NAME_MAX,
     privilege::{Level, Object, Privilege, Privileges},
 };

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use twofold_expr::value::Datum;
+
 use super::{
     Parser, Scanner,
     lexer::{Kind, is_name_byte},
 };
-use crate::value::Datum;
 
 const TIME_LIMIT: &str = "MAX_EXECUTION_TIME";
 const SET_VAR: &str = "SET_VAR";

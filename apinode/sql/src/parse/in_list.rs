@@ -1,9 +1,9 @@
 //! The values of IN. A node of the syntax tree takes hundreds of bytes, so a long list keeps runs of its literals as text.
 
 use sqlparser::ast::{self, Expr};
+use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 
 use super::{Parse, Parser, Scanner, lexer::Kind, scanner::string};
-use crate::{error::SqlError, sql_mode::SqlMode};
 
 /// The items that precede the first run, and the literals of one run.
 const RUN_LENGTH: usize = 4096;

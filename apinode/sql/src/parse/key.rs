@@ -10,10 +10,10 @@ use sqlparser::{
     },
     tokenizer::Location,
 };
+use twofold_expr::error::SqlError;
 use twofold_proto::{global_index, search::Method};
 
 use super::{MysqlClauses, Parse, Parser, call::call, lexer::Kind};
-use crate::error::SqlError;
 
 const ACTIONS: [(&str, ReferentialAction); 5] = [
     ("RESTRICT", ReferentialAction::Restrict),

@@ -1,13 +1,13 @@
 //! LOAD DATA LOCAL INFILE.
 
 use sqlparser::ast::{self, Assignment, ObjectName};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::string::unhex,
+};
 
 use super::{Parse, Parser, Syntax, lexer::Kind, scanner::string};
-use crate::{
-    delimited::Format,
-    error::{SqlError, codes},
-    expression::function::unhex,
-};
+use crate::delimited::Format;
 
 /// The most bytes in a terminator or a line prefix, which are compared at every position of the file.
 const SEPARATOR_BYTES_MAX: usize = 255;

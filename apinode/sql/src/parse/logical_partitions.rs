@@ -5,9 +5,9 @@
 use std::fmt;
 
 use sqlparser::ast::ObjectName;
+use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 
 use super::{Parser, scanner::Scanner, text::quoted};
-use crate::{error::SqlError, sql_mode::SqlMode};
 
 pub(crate) const MAXVALUE: &str = "MAXVALUE";
 /// As in MySQL.

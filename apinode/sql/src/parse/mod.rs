@@ -17,12 +17,12 @@
 //! The most deeply nested statements need a thread with several MiB of stack, more than Rust gives a new thread by default.
 
 mod account;
-pub mod alter;
+pub(crate) mod alter;
 pub(crate) mod audit;
 mod call;
 pub(crate) mod column;
 pub(crate) mod command;
-pub mod create_as;
+pub(crate) mod create_as;
 mod data_type;
 pub(crate) mod define;
 pub mod digest;
@@ -58,9 +58,7 @@ mod show_query;
 mod show_replication;
 mod statement;
 mod tables;
-#[doc(hidden)]
 pub mod template;
-#[doc(hidden)]
 pub mod template_cache;
 pub mod text;
 pub mod view;
@@ -69,15 +67,15 @@ mod write;
 use std::collections::BTreeSet;
 
 use sqlparser::{ast, tokenizer::Location};
+use twofold_expr::{
+    error::{SqlError, codes},
+    sql_mode::SqlMode,
+};
 
 pub use self::define::ENGINES_WITHOUT_ROWS;
 pub(crate) use self::{parser::Parser, query::query_of_table, scanner::Scanner, session::ALL_VARIABLES};
 use self::{partition::Partitioning, rows::PlainRows, scanner::Parse};
-use super::{
-    account::AccountStatement,
-    error::{SqlError, codes},
-    sql_mode::SqlMode,
-};
+use super::account::AccountStatement;
 
 /// What a statement says.
 #[derive(Clone, PartialEq, Debug)]
@@ -192,7 +190,7 @@ pub struct Parsed {
     /// The hint MAX_EXECUTION_TIME.
     pub(crate) time_limit: Option<std::time::Duration>,
     /// The variables that SET_VAR hints name, in lower case, and their values.
-    pub(crate) variable_hints: Vec<(String, crate::value::Datum)>,
+    pub(crate) variable_hints: Vec<(String, twofold_expr::value::Datum)>,
     pub(crate) mysql: MysqlClauses,
     /// Counts its executions. `None` for a part of a statement or program.
     pub(crate) kind: Option<crate::counter::Counter>,

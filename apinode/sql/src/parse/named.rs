@@ -1,7 +1,8 @@
 //! PREPARE, EXECUTE and DEALLOCATE PREPARE, which the session handles without binding them.
 
+use twofold_expr::{error::SqlError, sql_mode::SqlMode};
+
 use super::{Parser, Scanner, lexer::Kind};
-use crate::{error::SqlError, sql_mode::SqlMode};
 
 /// A statement about a prepared statement with a name.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,6 +1,6 @@
 //! The values of numeric literals.
 
-use crate::value::Datum;
+use twofold_expr::value::Datum;
 
 /// The value of a numeric literal: a DOUBLE if it has an exponent, otherwise exact. `None` if it is too large.
 pub(crate) fn checked_number(text: &str) -> Option<Datum> {

@@ -4,9 +4,10 @@ use sqlparser::ast::{
     self, BinaryOperator, DataType, Expr, Ident, TimezoneInfo, Value, ValueWithSpan,
     helpers::attached_token::AttachedToken,
 };
+use twofold_expr::{charset, error::SqlError};
 
 use super::{Parse, Parser, call::function, lexer::Kind};
-use crate::{charset, error::SqlError, session::GTID_VARIABLES};
+use crate::session::GTID_VARIABLES;
 
 /// Functions that need no parentheses.
 const NILADIC: [&str; 9] = [

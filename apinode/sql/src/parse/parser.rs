@@ -9,13 +9,13 @@ use sqlparser::{
     ast::{Ident, ObjectName, ObjectNamePart},
     tokenizer::{Location, Span},
 };
-use twofold_proto::error::{Error, ErrorCode};
-
-use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind, scanner::too_many_tokens};
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
 };
+use twofold_proto::error::{Error, ErrorCode};
+
+use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind, scanner::too_many_tokens};
 
 /// How deep expressions, queries and joins may stand in each other.
 pub(super) const DEPTH_MAX: usize = 330;

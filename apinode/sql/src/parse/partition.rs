@@ -1,6 +1,7 @@
 //! The PARTITION BY clause of a table, and the clauses that select or manage its partitions.
 
 use sqlparser::ast::Ident;
+use twofold_expr::error::{SqlError, codes};
 
 use super::{
     Parse, Parser,
@@ -8,7 +9,6 @@ use super::{
     scanner::{Scanner, string},
     text::quoted,
 };
-use crate::error::{SqlError, codes};
 
 /// PARTITION BY KEY or HASH.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -8,12 +8,12 @@ use sqlparser::{
     keywords::Keyword,
     tokenizer::{Location, Span, Token, TokenWithSpan, Word},
 };
+use twofold_expr::error::{SqlError, codes};
 
 use super::{
     Parse, Parser, Scanner, VariableName, expression::PARENTHESES_MAX, label::shortened, lexer::Kind,
     tables::plain_table,
 };
-use crate::error::{SqlError, codes};
 
 /// The operators that are words.
 const OPERATORS: [&str; 13] =

@@ -3,19 +3,20 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{
+    charset::Charset,
+    expression::{convert::hex_number, string::unhex},
+    types::SqlType,
+    value::Datum,
+};
+
 use super::{
     Scanner,
     lexer::{self, Kind},
     number::{checked_number, number},
     scanner::string,
 };
-use crate::{
-    charset::Charset,
-    expression::{convert::hex_number, function::unhex},
-    rewrite::json_text,
-    types::SqlType,
-    value::Datum,
-};
+use crate::rewrite::json_text;
 
 /// Rows of literals, as they are written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -53,7 +54,7 @@ enum Literal<'t> {
 
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
 /// sends another one each time; this stays the same, so it is parsed once.
-pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
+pub(crate) fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
     let mut scanner = Scanner::of(text);
     (scanner.take_any(&["INSERT", "REPLACE"]) && scanner.skip_past_values()).then_some(())?;
     let (mut template, mut values) = (format!("{} (", &text[..scanner.passed]), Vec::new());
@@ -109,7 +110,7 @@ impl PlainRows {
 
     fn value(&self, literal: &Literal<'_>, column: usize) -> Option<Datum> {
         if let Literal::Now(digits) = *literal {
-            let now = Datum::DateTime(crate::temporal::truncate(self.now, digits));
+            let now = Datum::DateTime(twofold_expr::temporal::truncate(self.now, digits));
             let is_string = self.types.get(column).is_some_and(|to| to.is_string());
             return Some(if is_string { Datum::Text(now.render(SqlType::DateTime(digits))) } else { now });
         }
@@ -230,9 +231,9 @@ impl<'t> Scanner<'t> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use twofold_expr::decimal::Decimal;
 
     use super::*;
-    use crate::decimal::Decimal;
 
     fn rows(text: &str) -> Option<(String, Vec<Vec<Option<Datum>>>)> {
         cut(text).map(|(rest, rows)| (rest, rows.iter().collect()))

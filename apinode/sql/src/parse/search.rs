@@ -1,10 +1,10 @@
 //! MATCH … AGAINST, and the clauses of search indexes.
 
 use sqlparser::ast::{self, Expr, Ident, IndexOption, TableConstraint};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::search::{Method, vector::Metric, words};
 
 use super::{MysqlClauses, Parse, Parser, call::call, key::KeyOption};
-use crate::error::{SqlError, codes};
 
 /// How MATCH reads its text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,9 +4,9 @@ use sqlparser::ast::{
     self, ContextModifier, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel,
     TransactionMode,
 };
+use twofold_expr::error::SqlError;
 
 use super::{CharsetSetting, Parse, Parser, Syntax, lexer::Kind, statement::tree};
-use crate::error::SqlError;
 
 /// The variable that RESET PERSIST without a name resets. No statement can name it without quotes.
 pub(crate) const ALL_VARIABLES: &str = "all variables";

@@ -1,9 +1,9 @@
 //! SHOW, DESCRIBE, CHECK TABLE, CHECKSUM TABLE and REPAIR TABLE, after their first word.
 
 use sqlparser::ast::{Expr, ObjectName, ShowCreateObject, Statement};
+use twofold_expr::error::SqlError;
 
 use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax, statement::tree};
-use crate::error::SqlError;
 
 /// What a statement lists.
 #[derive(Clone, PartialEq, Debug)]

@@ -1,9 +1,9 @@
 //! SHOW of what `information_schema` has, too: written as a query of it.
 
 use sqlparser::ast::{Expr, Ident, SetExpr, Statement};
+use twofold_expr::error::{SqlError, codes};
 
 use super::{Parse, Parser, Syntax, grant::privileges_query, parse, show_replication, syntax_error};
-use crate::error::{SqlError, codes};
 
 /// The text of SHOW ENGINE INNODB STATUS.
 const ENGINE_STATUS: &str =

@@ -1,9 +1,9 @@
 //! Chooses the rule for a statement by its first words.
 
 use sqlparser::ast::{self, Statement};
+use twofold_expr::error::{SqlError, codes};
 
 use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax};
-use crate::error::{SqlError, codes};
 
 /// The first words of MySQL's statements that Twofold does not have.
 const REFUSED: [&str; 22] = [

@@ -5,9 +5,9 @@ use sqlparser::ast::{
     ObjectName, TableAlias, TableFactor, TableIndexHintForClause, TableIndexHintType, TableIndexType,
     TableWithJoins,
 };
+use twofold_expr::error::SqlError;
 
 use super::{Parse, Parser, Scanner, lexer::Kind};
-use crate::error::SqlError;
 
 type Operator = fn(JoinConstraint) -> JoinOperator;
 

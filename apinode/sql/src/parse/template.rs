@@ -4,8 +4,9 @@
 //! replaced: the values of a single-row INSERT, those that an UPDATE clause assigns or adds, offsets, and those that WHERE or ON compares
 //! with a name. Whether a comparison is safe depends on the column's type, which the binder checks.
 
+use twofold_expr::value::Datum;
+
 use super::{Scanner, lexer::Kind, rows::take_literals};
-use crate::value::Datum;
 
 /// No longer text is worth keeping a plan for.
 pub(crate) const TEXT_MAX: usize = 4096;

@@ -6,11 +6,12 @@ use std::{
     ops::Bound,
 };
 
+use twofold_expr::value::Datum;
+
 use super::{
     Scanner,
     template::{TEXT_MAX, Template, is_plain},
 };
-use crate::value::Datum;
 
 /// The cache is emptied when it has so many beginnings.
 const BEGINNINGS_MAX: usize = 256;

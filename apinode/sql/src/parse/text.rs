@@ -2,6 +2,12 @@
 
 use std::{borrow::Cow, vec};
 
+use twofold_expr::{
+    charset::Charset,
+    error::{SqlError, codes},
+    sql_mode::SqlMode,
+};
+
 use super::{
     hint,
     lexer::{self, is_name_byte, quoted_length, starts_line_comment},
@@ -10,14 +16,9 @@ use super::{
     quoting::Quoting,
     syntax_error,
 };
-use crate::{
-    charset::Charset,
-    error::{SqlError, codes},
-    sql_mode::SqlMode,
-};
 
 /// Words, literals and signs of a statement. Their syntax tree takes many times the memory of their text.
-pub const TOKENS_MAX: usize = 1 << 20;
+pub(crate) const TOKENS_MAX: usize = 1 << 20;
 /// Each change of `ANSI_QUOTES` or `NO_BACKSLASH_ESCAPES` costs a pass over the rest of the query.
 const QUOTING_CHANGES_MAX: usize = 64;
 /// The announced server version, up to which `/*!80036 … */` is executed.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use sqlparser::{ast::Statement, tokenizer::Location};
-
-use super::{Parse, Parsed, Parser, Scanner, Syntax, scanner::string, statement::tree};
-use crate::{
-    account::Who,
+use twofold_expr::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
 };
+
+use super::{Parse, Parsed, Parser, Scanner, Syntax, scanner::string, statement::tree};
+use crate::account::Who;
 
 /// The conditions that a row must satisfy when it is written through a view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,5 +1,14 @@
 //! How rows are found.
 
+use twofold_expr::{
+    budget::STATEMENT_MAX,
+    decimal::Decimal,
+    error::SqlError,
+    expression::{Binary, Context, tree::Expr},
+    temporal,
+    types::SqlType,
+    value::{Datum, number_prefix},
+};
 use twofold_proto::{
     collation::Collator, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
     value::ValueRef,
@@ -9,16 +18,7 @@ use super::{
     operators::Preference,
     range::{Ranges, Wish, best_ranges},
 };
-use crate::{
-    bind::tree::BoundTable,
-    budget::STATEMENT_MAX,
-    decimal::Decimal,
-    error::SqlError,
-    expression::{Binary, Context, tree::Expr},
-    temporal,
-    types::SqlType,
-    value::{Datum, number_prefix},
-};
+use crate::bind::tree::BoundTable;
 
 /// Keys of a statement; more are found by a scan.
 pub const KEYS_MAX: usize = 16_384;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
+use twofold_expr::{
     expression::{Binary, set::Class, tree::Expr},
-    rewrite::conditions::all_columns,
     value::Datum,
 };
+
+use crate::rewrite::conditions::all_columns;
 
 /// A column, and bounds outside which the conditions cannot hold.
 pub struct Band<'c> {

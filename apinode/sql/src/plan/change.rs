@@ -1,38 +1,17 @@
 //! Changes that data nodes carry out themselves, without sending the row first.
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Binary, Context, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{operation::Change, value::ValueRef};
 
 use crate::{
     bind::{table::rows, tree::BoundTable},
-    error::SqlError,
-    expression::{Binary, Context, tree::Expr},
     rewrite::conditions::all_columns,
-    types::SqlType,
-    value::Datum,
 };
-
-/// The changes of these assignments; `None` if one of them needs the row. `new` is the row that was to be inserted, where
-/// there is one: its columns follow those of the row that changes.
-///
-/// # Errors
-/// What the values that are set do not have right.
-#[doc(hidden)]
-pub fn simple_changes(
-    table: &BoundTable,
-    assignments: &[(usize, Option<Expr>)],
-    new: Option<&[Datum]>,
-    context: &Context<'_>,
-) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
-    if table.columns.iter().any(|column| column.update_now || column.is_generated()) {
-        return Ok(None);
-    }
-    let row = unknown_row(table, new);
-    let changes = assignments.iter().map(|(column, expr)| {
-        let Some(expr) = expr else { return Ok(None) };
-        Ok(simple_change(table, *column, expr, &row, context)?.map(|change| (*column as u16, change)))
-    });
-    changes.collect()
-}
 
 /// The values that assignments read, with NULL for those of the row that changes.
 pub(crate) fn unknown_row(table: &BoundTable, new: Option<&[Datum]>) -> Vec<Datum> {

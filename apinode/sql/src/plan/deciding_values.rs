@@ -1,5 +1,12 @@
 //! Answers IN, ANY and ALL from the few values of an uncorrelated subquery that decide them, which an index can find.
 
+use twofold_expr::{
+    expression::{
+        Binary, Unary,
+        tree::{Expr, Quantified},
+    },
+    types::SqlType,
+};
 use twofold_proto::operation::LockMode;
 
 use super::{
@@ -9,12 +16,7 @@ use super::{
 };
 use crate::{
     bind::{Answer, tree::Order},
-    expression::{
-        Binary, Unary,
-        tree::{Expr, Quantified},
-    },
     rewrite::conditions::{hash_equality, integer},
-    types::SqlType,
 };
 
 impl Lowering<'_> {

@@ -1,6 +1,13 @@
 //! Translates derived tables, set operations and recursive queries.
 
-use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::SqlError,
+    expression::{Binary, Function, tree::Expr},
+    group::aggregate::{Aggregate, Grouping},
+    key::Fold,
+    types::SqlType,
+};
 use twofold_proto::collation::Collator;
 
 use super::{
@@ -10,13 +17,10 @@ use super::{
 };
 use crate::{
     bind::{
-        self, AggregateKind, SetOperation,
-        tree::{Aggregate, Made, Part, Select, What},
+        self, SetOperation,
+        tree::{Made, Part, Select, What},
     },
-    error::SqlError,
-    expression::{Binary, Function, tree::Expr},
     rewrite::conditions::integer,
-    types::SqlType,
 };
 
 /// A plan, and its columns in the order of a set operation's.

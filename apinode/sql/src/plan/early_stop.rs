@@ -3,7 +3,7 @@
 //! It can then finish each run of rows with equal values before it reads the next, and so stop early. Such rows all travel to
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
-use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_expr::{aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Fold};
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     range::columns_of,
     zones::stored,
 };
-use crate::{bind::AggregateKind, expression::tree::Expr, rewrite::conditions::column};
+use crate::rewrite::conditions::column;
 
 /// The share of a table's runs that may be read.
 const SHARE_MAX: f64 = 1.0 / 8.0;

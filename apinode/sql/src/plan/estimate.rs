@@ -1,6 +1,10 @@
 //! Row estimates and costs. A cost is an approximate time in nanoseconds; only the ratios matter.
 
-use twofold_expr::program::cost::is_pushable;
+use twofold_expr::{
+    expression::{Binary, Context, Unary, tree::Expr},
+    program::cost::is_pushable,
+    value::Datum,
+};
 use twofold_proto::operation::LockMode;
 
 use super::{
@@ -8,11 +12,7 @@ use super::{
     operators::{Preference, Scan},
     statistics::TableStatistics,
 };
-use crate::{
-    expression::{Binary, Context, Unary, tree::Expr},
-    rewrite::conditions::{column, contains, map_operands},
-    value::Datum,
-};
+use crate::rewrite::conditions::{column, contains, map_operands};
 
 /// A round trip to the data nodes.
 pub const REQUEST: f64 = 60_000.0;

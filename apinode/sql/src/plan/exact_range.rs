@@ -5,6 +5,11 @@
 
 use std::{cell::Cell, ops::Bound};
 
+use twofold_expr::{
+    expression::{Binary, Context, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     index::EntryRange,
     key::hash_distribution_key,
@@ -17,11 +22,6 @@ use super::{
     operators::{Preference, Scan},
     point::is_value,
     range::{Ranges, columns_of, direction},
-};
-use crate::{
-    expression::{Binary, Context, tree::Expr},
-    types::SqlType,
-    value::Datum,
 };
 
 /// The index that an earlier execution has chosen for a statement's only scan, and that scan's preference. Results never depend on

@@ -1,18 +1,18 @@
 //! Conditions that data nodes look at themselves.
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     filter::{Comparison, FilterBuilder},
     value::ValueRef,
 };
 
 use super::access_path::{Held, as_own, has_collator, held};
-use crate::{
-    bind::tree::BoundTable,
-    error::SqlError,
-    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
-    types::SqlType,
-    value::Datum,
-};
+use crate::bind::tree::BoundTable;
 
 /// How deep lists stand in lists here; data nodes bear twice as much.
 const DEPTH_MAX: usize = 8;
@@ -37,8 +37,7 @@ pub enum Pushed {
 ///
 /// # Errors
 /// Those of values that are computed.
-#[doc(hidden)]
-pub fn push_down(
+pub(crate) fn push_down(
     table: &BoundTable,
     filter: Option<&Expr>,
     context: &Context<'_>,

@@ -1,5 +1,8 @@
 //! Avoids the matches of a join that cannot change the result, as in `SELECT DISTINCT a.x FROM a JOIN b ON …`.
 
+use twofold_expr::{
+    aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Aggregate, value::Datum,
+};
 use twofold_proto::operation::LockMode;
 
 use super::{
@@ -8,13 +11,8 @@ use super::{
     per_row::lone_scan,
 };
 use crate::{
-    bind::{
-        AggregateKind,
-        tree::{Aggregate, Order},
-    },
-    expression::tree::Expr,
+    bind::tree::Order,
     rewrite::conditions::{column, correlating_equality, integer, reads_any, reads_only},
-    value::Datum,
 };
 
 /// Whether repeating a row leaves the value of an aggregate as it is.

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use twofold_expr::program::skip::skipping_column;
+use twofold_expr::{
+    expression::{Binary, Context, tree::Expr},
+    program::skip::skipping_column,
+};
 use twofold_proto::{index::truncation, operation::LockMode};
 
 use super::{
@@ -19,10 +22,7 @@ use super::{
     span::Restrictor,
     statistics::TableStatistics,
 };
-use crate::{
-    expression::{Binary, Context, tree::Expr},
-    rewrite::conditions::{fold, implied, reads_column, reads_only},
-};
+use crate::rewrite::conditions::{fold, implied, reads_column, reads_only};
 
 /// Matching rows are often spread unevenly along an index, so a scan in its order is assumed to read this many times more.
 const UNEVENNESS: f64 = 4.0;

@@ -4,7 +4,10 @@
 //!
 //! Locking scans share no snapshot, so a row can move to a branch that has been scanned. All but the last are therefore repeated.
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    expression::{Context, Unary, tree::Expr},
+    key::Fold,
+};
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
@@ -14,10 +17,7 @@ use super::{
     operators::{JoinMethod, Node, Plan, Preference, Scan},
     sequence::{in_order, primary_key_order},
 };
-use crate::{
-    expression::{Context, Unary, tree::Expr},
-    rewrite::conditions::{conjunction, split},
-};
+use crate::rewrite::conditions::{conjunction, split};
 
 /// An OR with more branches is left to the filter.
 const BRANCHES_MAX: usize = 64;

@@ -8,6 +8,10 @@ use std::{
     ops::{Bound, Deref},
 };
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Context, tree::Expr},
+};
 use twofold_proto::{
     index::{EntryRange, truncation},
     schema::Index,
@@ -19,12 +23,7 @@ use super::{
     range::columns_of,
     span::{Bounds, Restriction, Restrictor, Span, bound},
 };
-use crate::{
-    bind::tree::BoundTable,
-    error::SqlError,
-    expression::{Context, tree::Expr},
-    rewrite::conditions::reads_column,
-};
+use crate::{bind::tree::BoundTable, rewrite::conditions::reads_column};
 
 /// An OR that is nested deeper than this is left to the filter.
 const DEPTH_MAX: usize = 8;

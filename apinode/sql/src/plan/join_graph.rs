@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    expression::{Binary, Unary, tree::Expr},
+    key::Fold,
+    value::Datum,
+};
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
@@ -13,12 +17,8 @@ use super::{
     per_row,
     sort_ahead::SortAhead,
 };
-use crate::{
-    expression::{Binary, Unary, tree::Expr},
-    rewrite::conditions::{
-        column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
-    },
-    value::Datum,
+use crate::rewrite::conditions::{
+    column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
 };
 
 /// A set of inputs, by their bits.
@@ -278,7 +278,10 @@ impl Optimizer<'_> {
                 slots.get(&id).map_or(Expr::Column(id, sql_type), |slot| Expr::Given(*slot, sql_type))
             });
         });
-        slots.into_iter().map(|(id, slot)| (slot, Expr::Column(id, crate::types::SqlType::Null))).collect()
+        slots
+            .into_iter()
+            .map(|(id, slot)| (slot, Expr::Column(id, twofold_expr::types::SqlType::Null)))
+            .collect()
     }
 
     /// Builds the chain of joins.

@@ -3,9 +3,10 @@
 //! LIKE compares character by character, whereas an index compares whole sort keys. The two agree unless the collation
 //! contracts several characters into one weight, so the prefix ends before any character that could take part in that.
 
+use twofold_expr::value::Datum;
 use twofold_proto::{collation::Collator, schema::ColumnType, value::Value};
 
-use crate::{bind::tree::BoundTable, value::Datum};
+use crate::bind::tree::BoundTable;
 
 /// A longer prefix would hardly narrow the search.
 const CHARS_MAX: usize = 128;
@@ -79,12 +80,12 @@ fn takes_marks(char: char) -> bool {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-
-    use super::*;
-    use crate::{
+    use twofold_expr::{
         expression::{Context, tree::Expr},
         types::SqlType,
     };
+
+    use super::*;
 
     #[test]
     fn the_prefix_ends_at_a_wildcard_or_a_possible_contraction() {

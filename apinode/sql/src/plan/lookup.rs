@@ -1,5 +1,10 @@
 //! Finds the rows of a table that have any of many key values, such as those of a join's other input.
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
     ids::PartitionId,
     index::EntryRange,
@@ -14,11 +19,6 @@ use super::{
     operators::Scan,
     range::columns_of,
     span::{Bounds, Restrictor, bound},
-};
-use crate::{
-    error::SqlError,
-    expression::{Context, tree::Expr},
-    value::Datum,
 };
 
 /// The key or index through which rows are looked up.
@@ -50,8 +50,11 @@ impl Lookup {
     ///
     /// # Errors
     /// Those of the filter's constants.
-    #[doc(hidden)]
-    pub fn for_scan(scan: &Scan, keyed: &[usize], context: &Context<'_>) -> Result<Option<Lookup>, SqlError> {
+    pub(crate) fn for_scan(
+        scan: &Scan,
+        keyed: &[usize],
+        context: &Context<'_>,
+    ) -> Result<Option<Lookup>, SqlError> {
         let (table, conjuncts) = (&scan.table, scan.filter.as_ref().map(Expr::conjuncts).unwrap_or_default());
         let choice = Choice { ignored: &scan.hints.ignored, ..Choice::default() };
         let prefix = |columns: &mut dyn Iterator<Item = usize>| {
@@ -111,16 +114,14 @@ impl Lookup {
     }
 
     /// The estimated number of rows that one key reads.
-    #[doc(hidden)]
-    pub fn matches_per_key(&self, scan: &Scan) -> f64 {
+    pub(crate) fn matches_per_key(&self, scan: &Scan) -> f64 {
         let columns: Vec<usize> = self.prefix.iter().map(|(column, _)| *column).collect();
         scan.statistics.as_ref().map_or(1.0, |statistics| statistics.rows / statistics.distinct(&columns))
     }
 
     /// The places of the rows with these keys, each of which gives the value of a keyed column.
     /// `None` if a value may equal several stored ones.
-    #[doc(hidden)]
-    pub fn places_of<'k>(
+    pub(crate) fn places_of<'k>(
         &self,
         scan: &Scan,
         keys: impl Iterator<Item = impl Fn(usize) -> &'k Datum>,

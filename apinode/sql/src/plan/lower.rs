@@ -2,7 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::{SqlError, codes},
+    expression::{Binary, Conversion, tree::Expr},
+    group::aggregate::Grouping,
+    key::Fold,
+    time_zone::TimeZone,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     collation::{Collation, Collator},
     message::WhenLocked,
@@ -27,22 +36,17 @@ use super::{
 };
 use crate::{
     bind::{
-        self, AggregateKind, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
+        self, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
         tree::{
             Apply, BoundTable, Given, Group, Order, Rows, Select, Window, assigns_variables, follows_input,
             values_follow_input,
         },
     },
-    error::{SqlError, codes},
-    expression::{Binary, Conversion, tree::Expr},
     rewrite::{
         conditions::{column, integer, map_operands, split},
         json_text::normalized,
         local_time::localized,
     },
-    time_zone::TimeZone,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The columns of all tables and intermediate results of a statement.
@@ -153,12 +157,12 @@ impl<'s> Scope<'s> {
     }
 
     /// Asks these sources for their order.
-    pub fn sequence_by(&mut self, sources: impl IntoIterator<Item = usize>) {
+    pub(crate) fn sequence_by(&mut self, sources: impl IntoIterator<Item = usize>) {
         self.sequenced = sources.into_iter().map(|source| (source, Vec::new())).collect();
     }
 
     /// The keys that put the joined rows in order.
-    pub fn take_sequence(&mut self) -> Vec<Order> {
+    pub(crate) fn take_sequence(&mut self) -> Vec<Order> {
         self.sequenced.drain(..).flat_map(|(_, keys)| keys).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::collation::Collator;
 
 use super::{
@@ -14,8 +15,6 @@ use crate::{
         Answer,
         tree::{Frequency, Made, References},
     },
-    error::SqlError,
-    expression::tree::Expr,
     rewrite::conditions::{contains, integer, reads_only, split},
 };
 

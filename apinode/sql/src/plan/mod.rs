@@ -1,15 +1,13 @@
-//! Turns a bound statement into a [`operators::Plan`].
+//! Turns a bound statement into a `operators::Plan`.
 //!
 //! [`statement::Query`] drives three steps. Lowering (`lower`, `derived`, `materialized`, `subquery`) merges derived tables and turns subqueries into
-//! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
+//! joins. `optimize` pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
 //! Where the order of a table's rows decides what is stored, `sequence` adds the sorts that give MySQL's.
-//! `resolve` drops unused columns. A scan's access path ([`access_path`], [`range`], [`lookup`]) is chosen when it runs,
+//! `resolve` drops unused columns. A scan's access path (`access_path`, [`range`], [`lookup`]) is chosen when it runs,
 //! from the `intervals` of each index and the preference that `index_choice` has recorded.
 
-#[doc(hidden)]
-pub mod access_path;
-#[doc(hidden)]
-pub mod band_join;
+pub(crate) mod access_path;
+pub(crate) mod band_join;
 pub mod change;
 mod deciding_values;
 mod derived;
@@ -28,9 +26,8 @@ pub mod lookup;
 mod lower;
 mod materialized;
 pub(crate) mod nesting;
-#[doc(hidden)]
-pub mod operators;
-pub mod optimize;
+pub(crate) mod operators;
+pub(crate) mod optimize;
 mod per_row;
 pub(crate) mod point;
 pub mod range;
@@ -42,13 +39,11 @@ mod simplify;
 mod sort_ahead;
 mod span;
 mod spelling;
-#[doc(hidden)]
 pub mod statement;
 pub mod statistics;
 mod stored_calls;
 mod subquery;
 pub mod tally;
-#[doc(hidden)]
 pub mod zones;
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Predicts the order in which MySQL nests the tables of a join. That order shows in the order of the joined rows, and in the
 //! effects of a DELETE from several tables. It has no influence on the join order of our own plan.
 
+use twofold_expr::expression::{Binary, tree::Expr};
 use twofold_proto::constraint::ReferentialAction;
 
 use super::statistics::is_unique;
 use crate::{
     bind::tree::{BoundTable, Given, Item, Modify, Select, Source, Target},
-    expression::{Binary, tree::Expr},
     rewrite::conditions::{all_columns, column},
 };
 

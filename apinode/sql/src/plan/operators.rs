@@ -5,7 +5,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_expr::{group::aggregate::Grouping, key::Fold};
+use twofold_expr::{
+    expression::{
+        json::JsonTable,
+        tree::{Expr, Quantified},
+    },
+    group::aggregate::Grouping,
+    key::Fold,
+};
 use twofold_proto::{collation::Collator, message::WhenLocked, operation::LockMode};
 
 use super::{Wish, statistics::TableStatistics};
@@ -13,9 +20,8 @@ pub use crate::rewrite::conditions::ColumnId;
 use crate::{
     bind::{
         Answer, IndexHints,
-        tree::{BoundTable, Order, Quantified, Window},
+        tree::{BoundTable, Order, Window},
     },
-    expression::{json::JsonTable, tree::Expr},
     redis::Decoding,
     system::table::SystemTable,
 };
@@ -189,7 +195,7 @@ impl Scan {
     }
 
     /// The ID of the column with the encoded primary key. Only a locking scan can return it.
-    pub fn key_column(&self) -> ColumnId {
+    pub(crate) fn key_column(&self) -> ColumnId {
         self.first + self.table.columns.len()
     }
 
@@ -446,7 +452,7 @@ impl Plan {
     }
 
     /// Calls `visit` with this node and all below it.
-    pub fn each_node<'p>(&'p self, visit: &mut dyn FnMut(&'p Plan)) {
+    pub(crate) fn each_node<'p>(&'p self, visit: &mut dyn FnMut(&'p Plan)) {
         visit(self);
         self.inputs().into_iter().for_each(|input| input.each_node(visit));
     }

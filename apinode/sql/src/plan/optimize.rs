@@ -5,7 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    aggregate::AggregateKind,
+    expression::{Context, tree::Expr},
+    key::Fold,
+};
 use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
@@ -25,8 +29,7 @@ use super::{
     zones::restated,
 };
 use crate::{
-    bind::{AggregateKind, tree::Order},
-    expression::{Context, tree::Expr},
+    bind::tree::Order,
     rewrite::conditions::{all_columns, column, conjunction, reads_only, split},
 };
 

@@ -5,15 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use twofold_expr::{expression::tree::Expr, value::Datum};
+
 use super::{
     operators::{ColumnId, Item, JoinKind, Node, Plan, Scan},
     range::columns_of,
 };
-use crate::{
-    expression::tree::Expr,
-    rewrite::conditions::{all_columns, correlating_equality, reads_only},
-    value::Datum,
-};
+use crate::rewrite::conditions::{all_columns, correlating_equality, reads_only};
 
 /// The scan of a plan that does no more than filter it and compute columns.
 pub(super) fn lone_scan(plan: &Plan) -> Option<&Scan> {

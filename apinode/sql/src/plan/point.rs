@@ -1,14 +1,14 @@
 //! Recognizes a filter that names one row by its primary key, as most statements of an application do.
 
 use smallvec::SmallVec;
-use twofold_proto::key::encode_key;
-
-use super::access_path::{Held, as_own, held};
-use crate::{
-    bind::tree::BoundTable,
+use twofold_expr::{
     expression::{Binary, Context, Conversion, tree::Expr},
     value::Datum,
 };
+use twofold_proto::key::encode_key;
+
+use super::access_path::{Held, as_own, held};
+use crate::bind::tree::BoundTable;
 
 /// The only row that can satisfy a filter.
 #[derive(Clone, PartialEq, Eq, Debug)]

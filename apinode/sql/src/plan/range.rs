@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Context, Unary, tree::Expr},
+};
 use twofold_proto::{
-    collation::Collator,
     index::{EntryRange, truncation},
     key::hash_distribution_key,
     placement::KeyHash,
@@ -11,21 +14,13 @@ use twofold_proto::{
 };
 
 use super::{
-    access_path::{Choice, KEYS_MAX, has_collator},
+    access_path::{Choice, KEYS_MAX},
     estimate::without_effects,
     intervals::Derivation,
     operators::Preference,
     span::Restrictor,
 };
-use crate::{
-    bind::{
-        AggregateKind,
-        tree::{BoundTable, Select},
-    },
-    error::SqlError,
-    expression::{Context, Unary, tree::Expr},
-    rewrite::conditions::column,
-};
+use crate::{bind::tree::BoundTable, rewrite::conditions::column};
 
 /// Ranges of a statement: each takes a message to each worker.
 pub(crate) const RANGES_MAX: usize = 64;
@@ -37,40 +32,6 @@ pub struct Wish {
     pub order: Vec<(usize, bool)>,
     /// Rows in which the first of them is NULL do not count, and the first that counts is enough.
     pub first: bool,
-}
-
-impl Wish {
-    /// What would spare the API node sorting the rows of a SELECT, or looking at all of them.
-    #[doc(hidden)]
-    pub fn of_select(select: &Select) -> Wish {
-        // An index has the order of its columns' collations.
-        let column = |expr: &Expr, collation: Collator| match expr {
-            Expr::Column(column, _) => {
-                let (source, at) = select.from.source_of(*column)?;
-                let is_own = source.table().is_some_and(|table| has_collator(table, at, collation));
-                is_own.then_some(*column)
-            }
-            _ => None,
-        };
-        let Some(group) = &select.group else {
-            let columns = select.order.iter().map(|order| {
-                let (expr, collation) = order.expr.split_sort_key();
-                Some((column(expr, collation)?, order.descending))
-            });
-            return Wish { order: columns.collect::<Option<_>>().unwrap_or_default(), first: false };
-        };
-        let [aggregate] = &group.aggregates[..] else { return Wish::default() };
-        let descending = match aggregate.kind {
-            AggregateKind::Min => false,
-            AggregateKind::Max => true,
-            _ => return Wish::default(),
-        };
-        let argument = aggregate.argument.as_ref().filter(|_| group.keys.is_empty());
-        match argument.and_then(|argument| column(argument, aggregate.collation)) {
-            Some(column) => Wish { order: vec![(column, descending)], first: true },
-            None => Wish::default(),
-        }
-    }
 }
 
 /// Ranges of an index that have all rows for which a condition may hold.

@@ -1,5 +1,10 @@
 //! Translates a relation of Redis data: for each database, an ordinary scan finds the keys and another node decodes them.
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Binary, tree::Expr},
+    value::Datum,
+};
 use twofold_redis::value::{KeyType, Type};
 
 use super::{
@@ -8,11 +13,8 @@ use super::{
 };
 use crate::{
     bind::IndexHints,
-    error::SqlError,
-    expression::{Binary, tree::Expr},
     redis::{Database, Decoding, Field, RedisSource},
     rewrite::conditions::integer,
-    value::Datum,
 };
 
 impl Lowering<'_> {

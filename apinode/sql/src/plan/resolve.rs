@@ -2,13 +2,16 @@
 
 use std::cell::{Cell, OnceCell};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    types::SqlType,
+};
+
 use super::operators::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD};
 use crate::{
     bind::tree::{Window, WindowFunction},
-    error::{SqlError, codes},
-    expression::tree::Expr,
     rewrite::conditions::all_columns,
-    types::SqlType,
 };
 
 /// Resolves a plan so that its rows are exactly these columns.

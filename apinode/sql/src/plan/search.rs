@@ -1,6 +1,10 @@
 //! Finds the conditions that a search index can serve.
 
-use twofold_expr::{expression::json::elements::HAS_ELEMENTS, search::SEARCH};
+use twofold_expr::{
+    expression::{json::elements::HAS_ELEMENTS, tree::Expr},
+    search::SEARCH,
+    value::Datum,
+};
 use twofold_proto::{
     ids::IndexId,
     search::{Method, SearchIndex},
@@ -10,11 +14,7 @@ use super::{
     operators::{Node, Plan, Scan},
     statement::Query,
 };
-use crate::{
-    expression::tree::Expr,
-    rewrite::conditions::{column, required_match},
-    value::Datum,
-};
+use crate::rewrite::conditions::{column, required_match};
 
 /// The share of a table that a search is assumed to find. The frequencies of its terms are known only when it runs.
 pub(super) const ASSUMED_SHARE: f64 = 0.002;

@@ -6,6 +6,13 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::SqlError,
+    expression::{Function, tree::Expr},
+    group::aggregate::Aggregate,
+    types::SqlType,
+};
 use twofold_proto::constraint::ReferentialAction;
 
 use super::{
@@ -15,17 +22,11 @@ use super::{
     zones::stored,
 };
 use crate::{
-    bind::{
-        AggregateKind,
-        tree::{
-            Aggregate, BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order, Select, What,
-            Window, WindowFrame, WindowFunction, assigns_variables,
-        },
+    bind::tree::{
+        BoundTable, Conflict, Delete, FrameBound, Group, Insert, Made, Order, Select, What, Window,
+        WindowFrame, WindowFunction, assigns_variables,
     },
-    error::SqlError,
-    expression::{Function, tree::Expr},
     rewrite::conditions::{column, contains},
-    types::SqlType,
 };
 
 /// What the optimizer must know about the sort keys that sequencing has added.

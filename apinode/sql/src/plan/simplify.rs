@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::{
+use twofold_expr::{
     expression::{Binary, Unary, tree::Expr},
-    rewrite::conditions::column,
     types::SqlType,
     value::Datum,
 };
+
+use crate::rewrite::conditions::column;
 
 /// Constants are propagated into this many conjuncts. Each takes a search of all others.
 const PROPAGATED_MAX: usize = 64;

@@ -7,7 +7,8 @@ use super::{
     optimize::Want,
     sequence::ascending,
 };
-use crate::{bind::tree::Order, expression::tree::Expr, rewrite::conditions::column, types::SqlType};
+use crate::{bind::tree::Order, rewrite::conditions::column};
+use twofold_expr::{expression::tree::Expr, types::SqlType};
 use twofold_proto::operation::LockMode;
 
 /// The sort must be expected to spare so many lookups.

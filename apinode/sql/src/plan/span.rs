@@ -2,6 +2,13 @@
 
 use std::ops::Bound;
 
+use twofold_expr::{
+    error::SqlError,
+    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
+    temporal,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     filter::Comparison,
     schema::ColumnType,
@@ -13,15 +20,7 @@ use super::{
     filter::{compared, comparison_of},
     like_prefix,
 };
-use crate::{
-    bind::tree::BoundTable,
-    error::SqlError,
-    expression::{Binary, Context, Unary, evaluate::is_numeric_between, tree::Expr},
-    rewrite::conditions::column,
-    temporal,
-    types::SqlType,
-    value::Datum,
-};
+use crate::{bind::tree::BoundTable, rewrite::conditions::column};
 
 /// A longer NOT IN list is left to the filter.
 const EXCLUDED_VALUES_MAX: usize = 32;

@@ -2,7 +2,12 @@
 //!
 //! MySQL shows that of the first row in a table scan. Workers scan in no order, so each group also computes its least primary key.
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    aggregate::AggregateKind,
+    expression::{Context, tree::Expr},
+    group::aggregate::Aggregate,
+    key::Fold,
+};
 
 use super::{
     Access, Wish,
@@ -10,11 +15,7 @@ use super::{
     estimate::without_effects,
     operators::{Aggregation, AggregationRole, Node, UNREAD},
 };
-use crate::{
-    bind::{AggregateKind, tree::Aggregate},
-    expression::{Context, tree::Expr},
-    rewrite::conditions::column,
-};
+use crate::rewrite::conditions::column;
 
 impl Aggregation {
     /// Makes it [`AggregationRole::Ranked`] if the input is a table that MySQL would read in the order of a primary key with one column.

@@ -2,7 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    key::Fold,
+    time_zone::TimeZone,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
 
 use super::{
@@ -25,15 +32,10 @@ use crate::{
         Answer, IndexHints,
         tree::{Apply, BoundTable, Given, Modify, NewRows, Order, Statement},
     },
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
     rewrite::{
         conditions::{all_columns, column, integer},
         json_text,
     },
-    time_zone::TimeZone,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The depth of a plan. Planning and execution recurse once for each level.
@@ -85,7 +87,7 @@ pub struct Footprint {
     pub has_locking_reads: bool,
     /// Whether it has NOWAIT or SKIP LOCKED.
     pub avoids_waits: bool,
-    /// Whether it has one scan, which runs once. Set by [`Query::optimized`], as are the next two.
+    /// Whether it has one scan, which runs once. Set by `Query::optimized`, as are the next two.
     pub is_single_read: bool,
     /// Whether it has groups or aggregates.
     pub has_aggregate: bool,
@@ -250,7 +252,7 @@ impl Query {
     }
 
     /// The plans of the subqueries, and then the root.
-    pub fn plans(&self) -> impl Iterator<Item = &Plan> {
+    pub(crate) fn plans(&self) -> impl Iterator<Item = &Plan> {
         self.subqueries.iter().map(|subquery| &subquery.plan).chain([&self.root])
     }
 
@@ -291,7 +293,11 @@ impl Query {
     ///
     /// # Errors
     /// 1815 if the plan is inconsistent.
-    pub fn optimized(mut self, facts: &Facts, context: &Context<'_>) -> Result<(Query, bool), SqlError> {
+    pub(crate) fn optimized(
+        mut self,
+        facts: &Facts,
+        context: &Context<'_>,
+    ) -> Result<(Query, bool), SqlError> {
         let mut optimizer =
             Optimizer::new(facts, context, self.slots, std::mem::take(&mut self.sequence_keys));
         let mut hoisting = facts.calls_functions.then(|| Hoisting::new(context.parameters));

@@ -2,14 +2,15 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use twofold_expr::{batch::Batch, key::KeyTable};
-use twofold_proto::schema::{ColumnType, Schema};
-
-use crate::{
+use twofold_expr::{
+    batch::Batch,
     expression::{Context, tree::Expr},
-    rewrite::conditions::{all_columns, fold},
+    key::KeyTable,
     value::Datum,
 };
+use twofold_proto::schema::{ColumnType, Schema};
+
+use crate::rewrite::conditions::{all_columns, fold};
 
 /// The rows of a sample, if they fit [`SAMPLE_BYTES_MAX`].
 const SAMPLE_ROWS: usize = 2048;
@@ -45,7 +46,7 @@ struct Sample {
 }
 
 /// The columns to sample, and the number of rows.
-pub fn sample_shape(schema: &Schema) -> (Vec<u16>, usize) {
+pub(crate) fn sample_shape(schema: &Schema) -> (Vec<u16>, usize) {
     let length = |column: &u16| match schema.columns[usize::from(*column)].column_type {
         ColumnType::Text { max_chars: length } | ColumnType::Binary { max_bytes: length } => length,
         _ => 0,
@@ -77,7 +78,7 @@ fn estimate_distinct(sample: &Batch, positions: &[usize], total: f64) -> f64 {
 }
 
 impl TableStatistics {
-    /// From a sample of the columns that [`sample_shape`] names, out of `total` rows.
+    /// From a sample of the columns that `sample_shape` names, out of `total` rows.
     pub fn new(
         schema: Arc<Schema>,
         columns: Vec<u16>,
@@ -135,14 +136,12 @@ impl TableStatistics {
     }
 
     /// Whether all columns of a condition are in the sample.
-    #[doc(hidden)]
-    pub fn can_estimate(&self, condition: &Expr) -> bool {
+    pub(crate) fn can_estimate(&self, condition: &Expr) -> bool {
         all_columns(condition, |column| self.sample.columns.binary_search(&(column as u16)).is_ok())
     }
 
     /// The fraction of the sample for which all conditions hold. If no row matches, the result is at most `fallback`.
-    #[doc(hidden)]
-    pub fn sampled_fraction(&self, conditions: &[&Expr], fallback: f64, context: &Context<'_>) -> f64 {
+    pub(crate) fn sampled_fraction(&self, conditions: &[&Expr], fallback: f64, context: &Context<'_>) -> f64 {
         let position =
             |column: usize| self.sample.columns.binary_search(&(column as u16)).unwrap_or(usize::MAX);
         let placed = |condition: &&Expr| {

@@ -1,11 +1,9 @@
 //! Moves calls of stored functions to where the executor can wait for them: into filters and projections.
 
+use twofold_expr::{expression::tree::Expr, value::Datum};
+
 use super::operators::{ColumnId, Node, Plan};
-use crate::{
-    expression::tree::Expr,
-    rewrite::conditions::{all_columns, map_operands},
-    value::Datum,
-};
+use crate::rewrite::conditions::{all_columns, map_operands};
 
 /// The first ID of the columns that hold moved expressions. Lowering never reaches it.
 const FIRST_ID: ColumnId = 1 << 30;

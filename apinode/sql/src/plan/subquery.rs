@@ -12,7 +12,17 @@
 //! | correlated by an equality | a join that yields a mark or a value |
 //! | any other | a plan that runs for each row |
 
-use twofold_expr::key::Fold;
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::{SqlError, codes},
+    expression::{
+        Binary, Function, Unary,
+        tree::{Expr, Quantified},
+    },
+    group::aggregate::Aggregate,
+    key::Fold,
+    types::SqlType,
+};
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
@@ -20,16 +30,10 @@ use super::{
 };
 use crate::{
     bind::{
-        self, AggregateKind, Answer,
+        self, Answer,
         tree::{Given, Select},
     },
-    error::{SqlError, codes},
-    expression::{
-        Binary, Function, Unary,
-        tree::{Expr, Quantified},
-    },
     rewrite::conditions::{conjunction, correlating_equality, integer, reads_only},
-    types::SqlType,
 };
 
 /// An equality between a block and its enclosing query: the outer side, the inner side, and the inner side as a key.
@@ -462,7 +466,7 @@ impl Lowering<'_> {
     fn grouped_join(&mut self, lowered: &Lowered) -> Result<Option<(Item, Expr)>, SqlError> {
         let Node::Aggregate(original) = &lowered.plan.node else { return Ok(None) };
         // The other aggregates have values of their own for no rows.
-        let is_plain = |aggregate: &bind::tree::Aggregate| {
+        let is_plain = |aggregate: &Aggregate| {
             use AggregateKind::*;
             matches!(aggregate.kind, Count | Sum | Avg | Min | Max | GroupConcat)
         };

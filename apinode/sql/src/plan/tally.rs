@@ -1,9 +1,10 @@
 //! The reply to an INSERT or REPLACE: affected rows, insert id and info string, by MySQL's rules.
 
+use twofold_expr::error::{SqlError, codes};
+
 use crate::{
     bind::tree::{Conflict, Insert, NewRows},
     counter::Counter,
-    error::{SqlError, codes},
     wire::result::Done,
 };
 
@@ -91,7 +92,6 @@ impl Tally {
     }
 
     /// Notes a row that may be a duplicate. As in InnoDB, `INSERT … SELECT` moves the counter past its id regardless.
-    #[doc(hidden)]
     pub fn note_attempt(&mut self, insert: &Insert, id: RowId) {
         if matches!(insert.source, NewRows::Select(_)) && !id.is_generated() {
             self.largest_explicit = self.largest_explicit.max(id.unsigned());
@@ -110,7 +110,6 @@ impl Tally {
 
     /// The reply. `found_rows` is CLIENT_FOUND_ROWS; `assigned_id` is the argument of the statement's last call of
     /// `LAST_INSERT_ID(expr)`.
-    #[doc(hidden)]
     pub fn outcome(
         &self,
         insert: &Insert,

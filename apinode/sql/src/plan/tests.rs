@@ -1,22 +1,30 @@
 //! Statement → what the cluster is asked, as text.
 
+use twofold_expr::{
+    aggregate::AggregateKind,
+    budget::Kept,
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
+    collation::Collator,
     filter::{Condition, Filter, FilterBuilder},
     key::key_text,
     operation::Change,
     unique::entry_text,
 };
 
-use super::{access_path::access, *};
+use super::{
+    access_path::{access, has_collator},
+    *,
+};
 use crate::{
     bind::{
         tests::bind,
-        tree::{BoundTable, Statement},
+        tree::{BoundTable, Select, Statement},
     },
-    budget::Kept,
-    expression::{Context, tree::Expr},
     plan::filter::push_down,
-    value::Datum,
 };
 
 fn conditions(filter: Filter<'_>) -> String {
@@ -33,8 +41,56 @@ fn conditions(filter: Filter<'_>) -> String {
     texts.collect::<Vec<_>>().join(", ")
 }
 
+/// The changes of these assignments; `None` if one of them needs the row.
+fn simple_changes(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    context: &Context<'_>,
+) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
+    if table.columns.iter().any(|column| column.update_now || column.is_generated()) {
+        return Ok(None);
+    }
+    let row = change::unknown_row(table, None);
+    let changes = assignments.iter().map(|(column, expr)| {
+        let Some(expr) = expr else { return Ok(None) };
+        Ok(change::simple_change(table, *column, expr, &row, context)?.map(|change| (*column as u16, change)))
+    });
+    changes.collect()
+}
+
+/// What would spare the API node sorting the rows of a SELECT, or looking at all of them.
+fn wish_of(select: &Select) -> Wish {
+    // An index has the order of its columns' collations.
+    let column = |expr: &Expr, collation: Collator| match expr {
+        Expr::Column(column, _) => {
+            let (source, at) = select.from.source_of(*column)?;
+            let is_own = source.table().is_some_and(|table| has_collator(table, at, collation));
+            is_own.then_some(*column)
+        }
+        _ => None,
+    };
+    let Some(group) = &select.group else {
+        let columns = select.order.iter().map(|order| {
+            let (expr, collation) = order.expr.split_sort_key();
+            Some((column(expr, collation)?, order.descending))
+        });
+        return Wish { order: columns.collect::<Option<_>>().unwrap_or_default(), first: false };
+    };
+    let [aggregate] = &group.aggregates[..] else { return Wish::default() };
+    let descending = match aggregate.kind {
+        AggregateKind::Min => false,
+        AggregateKind::Max => true,
+        _ => return Wish::default(),
+    };
+    let argument = aggregate.argument.as_ref().filter(|_| group.keys.is_empty());
+    match argument.and_then(|argument| column(argument, aggregate.collation)) {
+        Some(column) => Wish { order: vec![(column, descending)], first: true },
+        None => Wish::default(),
+    }
+}
+
 fn changes(table: &BoundTable, assignments: &[(usize, Option<Expr>)], context: &Context<'_>) -> String {
-    match change::simple_changes(table, assignments, None, context) {
+    match simple_changes(table, assignments, context) {
         Ok(Some(changes)) => changes
             .iter()
             .map(|(column, change)| match change {
@@ -83,7 +139,7 @@ fn plan(query: &str, parameters: &[Datum]) -> String {
         other => panic!("{other:?}"),
     };
     let wish = match &bound {
-        Statement::Select(select) => Wish::of_select(select),
+        Statement::Select(select) => wish_of(select),
         _ => Wish::default(),
     };
     let found = match access(table, filter.as_ref(), &wish, &context).unwrap() {

@@ -3,15 +3,15 @@
 //! Rows and indexes hold instants in UTC. Wherever a statement reads such a column, its plan has a conversion to the local
 //! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
 
-use super::range::is_indexed;
-
-use crate::{
-    bind::tree::From,
+use twofold_expr::{
     expression::{Binary, function::Repeated, tree::Expr},
-    rewrite::conditions::conjunction,
     time_zone::TimeZone,
     types::SqlType,
 };
+
+use super::range::is_indexed;
+
+use crate::{bind::tree::From, rewrite::conditions::conjunction};
 
 /// The stored value behind an expression that `localized` has made of a column.
 pub fn stored(expr: &Expr) -> &Expr {
@@ -48,7 +48,7 @@ pub(super) fn use_instants<'v>(
 }
 
 /// A condition that holds for the same rows, with comparisons of stored values where that is possible.
-pub fn restated(condition: Expr, zone: &TimeZone) -> Expr {
+pub(crate) fn restated(condition: Expr, zone: &TimeZone) -> Expr {
     let each = |parts: Vec<Expr>| parts.into_iter().map(|part| restated(part, zone)).collect();
     match condition {
         _ if zone.is_utc() => condition,

@@ -2,12 +2,10 @@
 
 use std::fmt::Display;
 
+use twofold_expr::error::{SqlError, codes};
+
 use super::{Privilege, Privileges};
-use crate::{
-    error::{SqlError, codes},
-    name::TableName,
-    session::Session,
-};
+use crate::{name::TableName, session::Session};
 
 /// Error 1227 for a missing global privilege.
 pub fn privilege_needed(privilege: &str) -> SqlError {
@@ -29,7 +27,11 @@ impl Session {
     ///
     /// # Errors
     /// 1044.
-    pub fn require_on_database(&self, needed: impl Into<Privileges>, database: &str) -> Result<(), SqlError> {
+    pub(crate) fn require_on_database(
+        &self,
+        needed: impl Into<Privileges>,
+        database: &str,
+    ) -> Result<(), SqlError> {
         match self.identity.grants.on_database(database).contains(needed) {
             true => Ok(()),
             false => Err(self.denied(database)),
@@ -40,7 +42,11 @@ impl Session {
     ///
     /// # Errors
     /// 1142.
-    pub fn require_on_table(&self, needed: impl Into<Privileges>, name: &TableName) -> Result<(), SqlError> {
+    pub(crate) fn require_on_table(
+        &self,
+        needed: impl Into<Privileges>,
+        name: &TableName,
+    ) -> Result<(), SqlError> {
         match needed.into() - self.identity.grants.on_table(&name.database, &name.table) {
             Privileges::NONE => Ok(()),
             missing => Err(self.table_denied(missing, &name.table)),
@@ -51,7 +57,7 @@ impl Session {
     ///
     /// # Errors
     /// 1370.
-    pub fn require_on_routine(
+    pub(crate) fn require_on_routine(
         &self,
         needed: Privilege,
         is_function: bool,
@@ -67,7 +73,7 @@ impl Session {
     }
 
     /// Error 1142.
-    pub fn table_denied(&self, command: impl Display, table: &str) -> SqlError {
+    pub(crate) fn table_denied(&self, command: impl Display, table: &str) -> SqlError {
         let text = format!("{command} command denied to user {} for table '{table}'", self.identity.said);
         SqlError::new(codes::TABLE_DENIED, text)
     }

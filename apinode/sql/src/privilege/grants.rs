@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use twofold_expr::expression::pattern::matches_pattern;
 use twofold_proto::collation::Collator;
 
 use super::{Level, Object, Privilege, Privileges};
 use crate::{
     account::{Account, Grants},
-    expression::evaluate::matches_pattern,
     parse::text::quoted,
 };
 
@@ -81,14 +81,14 @@ impl Grants {
     }
 
     /// The privileges on a table that do not come from ALL on its database.
-    pub fn named_on_table(&self, database: &str, table: &str) -> Privileges {
+    pub(crate) fn named_on_table(&self, database: &str, table: &str) -> Privileges {
         let is_full = self.databases.iter().any(|pattern| matches(database, pattern));
         let inherited = if is_full { self.global() } else { self.on_database(database) };
         inherited | self.partial.get(Level::Table, database, table)
     }
 
     /// The privileges that apply to a function or a procedure.
-    pub fn on_routine(&self, is_function: bool, database: &str, name: &str) -> Privileges {
+    pub(crate) fn on_routine(&self, is_function: bool, database: &str, name: &str) -> Privileges {
         let level = if is_function { Level::Function } else { Level::Procedure };
         self.on_database(database) | self.partial.get(level, database, &name.to_lowercase())
     }
@@ -128,7 +128,7 @@ impl Grants {
     }
 
     /// Whether listings include this table or view.
-    pub fn shows_table(&self, database: &str, table: &str) -> bool {
+    pub(crate) fn shows_table(&self, database: &str, table: &str) -> bool {
         (self.on_table(database, table) | self.on_some_column(database, table)).intersects(Privileges::TABLE)
     }
 
@@ -164,7 +164,6 @@ impl Grants {
     }
 
     /// These grants together with those of another account.
-    #[doc(hidden)]
     #[must_use]
     pub fn with(mut self, other: &Grants) -> Grants {
         for (object, privileges) in other.list() {

@@ -1,6 +1,6 @@
 //! The error numbers of stored programs.
 
-use crate::error::Code;
+use twofold_expr::error::Code;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $state:literal;)*) => {

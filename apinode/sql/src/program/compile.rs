@@ -2,6 +2,13 @@
 
 use std::{ops::Range, sync::Arc};
 
+use twofold_expr::{
+    charset::Encoding,
+    collator,
+    error::{Code, SqlError},
+    sql_mode::SqlMode,
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::ColumnDef,
     schema::Schema,
@@ -14,9 +21,6 @@ use super::{
 };
 use crate::{
     bind::variable_column,
-    charset::Encoding,
-    collator,
-    error::{Code, SqlError},
     parse::{
         Parser,
         program::{
@@ -24,8 +28,6 @@ use crate::{
             body::{Arm, Declaration, Node, Text},
         },
     },
-    sql_mode::SqlMode,
-    types::SqlType,
 };
 
 /// The most parameters and local variables of a program.
@@ -75,7 +77,6 @@ impl Program {
     ///
     /// # Errors
     /// As [`Program::compile`].
-    #[doc(hidden)]
     pub fn load(stored: Arc<StoredProgram>, table: Option<Arc<Schema>>) -> Result<Program, SqlError> {
         Program::compiled(stored, table, true)
     }
@@ -106,7 +107,7 @@ impl Program {
     }
 
     /// The slots of a trigger's row. Both rows have slots, whatever its event.
-    pub fn row_slots(&self, row: Row) -> Range<usize> {
+    pub(crate) fn row_slots(&self, row: Row) -> Range<usize> {
         let width = self.table.as_ref().map_or(0, |table| table.columns.len());
         let first = CLOCK_SLOT + 1 + if row == Row::New { width } else { 0 };
         first..first + width

@@ -1,14 +1,15 @@
 //! Conditions: which handler takes one, and what SIGNAL, RESIGNAL and GET DIAGNOSTICS do with them.
 
-use super::codes;
-use crate::{
+use twofold_expr::{
     error::{Code, Signal, SqlError, codes as common},
     expression::{Level, Warnings},
     value::Datum,
 };
 
+use super::codes;
+
 /// The items of a condition that SIGNAL can set.
-pub const CONDITION_ITEMS: [&str; 12] = [
+pub(crate) const CONDITION_ITEMS: [&str; 12] = [
     "MESSAGE_TEXT",
     "MYSQL_ERRNO",
     "CLASS_ORIGIN",
@@ -71,7 +72,7 @@ pub struct Caught {
 }
 
 /// Removes a condition from a diagnostics area, so that it can be raised again.
-pub fn withdraw(area: &mut Warnings, condition: &SqlError) {
+pub(crate) fn withdraw(area: &mut Warnings, condition: &SqlError) {
     if let Some(at) = area.kept.iter().rposition(|(_, kept)| kept.code == condition.code) {
         area.kept.remove(at);
         area.count -= 1;
@@ -79,7 +80,7 @@ pub fn withdraw(area: &mut Warnings, condition: &SqlError) {
 }
 
 /// The condition that SIGNAL raises for an SQLSTATE, before its SET clause.
-pub fn signalled(state: &str) -> (Level, SqlError) {
+pub(crate) fn signalled(state: &str) -> (Level, SqlError) {
     let (level, code, kind) = match &state[..2] {
         "01" => (Level::Warning, codes::SIGNALLED_WARNING, "warning"),
         "02" => (Level::Error, codes::SIGNALLED_NOT_FOUND, "not found"),
@@ -93,7 +94,7 @@ pub fn signalled(state: &str) -> (Level, SqlError) {
 ///
 /// # Errors
 /// 1231 for NULL or an invalid error number, 1648 for a value that is too long.
-pub fn set_item(
+pub(crate) fn set_item(
     condition: &mut SqlError,
     item: &'static str,
     value: &Datum,
@@ -130,7 +131,7 @@ pub fn set_item(
     Ok(())
 }
 
-/// The value of one of [`CONDITION_ITEMS`], or of `RETURNED_SQLSTATE`.
+/// The value of one of `CONDITION_ITEMS`, or of `RETURNED_SQLSTATE`.
 pub fn item(condition: &SqlError, item: &str) -> Datum {
     let is_standard = |code: &str| code.starts_with(|first| matches!(first, '0'..='4' | 'A'..='H'));
     let origin = |is_standard| if is_standard { "ISO 9075" } else { "MySQL" }.into();

@@ -2,17 +2,17 @@
 
 use std::{ops::Range, rc::Rc};
 
-use twofold_expr::program::routine::Frame;
-
-use super::{Action, CLOCK_SLOT, Program, Variable, codes, condition::Caught};
-use crate::{
+use twofold_expr::{
     budget::Kept,
     error::SqlError,
     expression::{Context, Level, Warnings},
+    program::routine::Frame,
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
+
+use super::{Action, CLOCK_SLOT, Program, Variable, codes, condition::Caught};
 
 /// The values that a task has produced. For a statement, each comes with the slot that it assigns to.
 pub type Values = Vec<(usize, Datum)>;
@@ -168,7 +168,7 @@ impl<'p> Machine<'p> {
     }
 
     /// Whether the current instruction chooses a branch, as opposed to assigning a value.
-    pub fn is_testing(&self) -> bool {
+    pub(crate) fn is_testing(&self) -> bool {
         matches!(self.program.instructions[self.position].action, Action::Unless(..) | Action::Switch(..))
     }
 

@@ -14,6 +14,7 @@ mod variable;
 
 use std::{ops::Range, sync::Arc};
 
+use twofold_expr::{charset::Encoding, error::SqlError, sql_mode::SqlMode};
 use twofold_proto::{
     collation::Collator,
     schema::Schema,
@@ -25,7 +26,7 @@ pub use self::{
     machine::{Machine, Task, Values},
     variable::{CLOCK_SLOT, Locals, Row, Variable},
 };
-use crate::{charset::Encoding, error::SqlError, parse::Parsed, sql_mode::SqlMode};
+use crate::parse::Parsed;
 use twofold_proto::collation::Collation;
 
 /// The direction in which a parameter passes a value.
@@ -147,7 +148,7 @@ impl Program {
     /// The refusals that its unsupported statements will raise when they run.
     pub fn refusals(&self) -> impl Iterator<Item = &SqlError> {
         self.instructions.iter().filter_map(|instruction| match &instruction.action {
-            Action::Fail(error) if error.code == crate::error::codes::NOT_SUPPORTED => Some(error),
+            Action::Fail(error) if error.code == twofold_expr::error::codes::NOT_SUPPORTED => Some(error),
             _ => None,
         })
     }
@@ -162,13 +163,13 @@ pub fn missing(kind: ProgramKind, name: impl std::fmt::Display) -> SqlError {
 }
 
 /// Error 1415, for a function or a trigger.
-pub fn result_forbidden(kind: ProgramKind) -> SqlError {
+pub(crate) fn result_forbidden(kind: ProgramKind) -> SqlError {
     let text = format!("Not allowed to return a result set from a {}", kind.keyword().to_lowercase());
     SqlError::new(codes::RESULT_FORBIDDEN, text)
 }
 
 /// Error 1422.
-pub fn commit_forbidden() -> SqlError {
+pub(crate) fn commit_forbidden() -> SqlError {
     SqlError::new(
         codes::COMMIT_FORBIDDEN,
         "Explicit or implicit commit is not allowed in stored function or trigger.",
@@ -176,7 +177,7 @@ pub fn commit_forbidden() -> SqlError {
 }
 
 /// Error 1445.
-pub fn autocommit_forbidden() -> SqlError {
+pub(crate) fn autocommit_forbidden() -> SqlError {
     SqlError::new(
         codes::AUTOCOMMIT_FORBIDDEN,
         "Not allowed to set autocommit from a stored function or trigger",
@@ -184,7 +185,7 @@ pub fn autocommit_forbidden() -> SqlError {
 }
 
 /// Error 1336.
-pub fn dynamic_sql_forbidden() -> SqlError {
+pub(crate) fn dynamic_sql_forbidden() -> SqlError {
     SqlError::new(codes::DYNAMIC_SQL, "Dynamic SQL is not allowed in stored function or trigger")
 }
 

@@ -4,9 +4,15 @@
 
 use std::rc::Rc;
 
-use twofold_expr::program::{
-    cost::is_pushable_at,
-    routine::{Assignments, Instruction, Procedure, Routine, RowStatement, is_variable_type},
+use twofold_expr::{
+    declared::{Declared, NumberFormat},
+    expression::{Conversion, tree::Expr},
+    program::{
+        cost::is_pushable_at,
+        routine::{Assignments, Instruction, Procedure, Routine, RowStatement, is_variable_type},
+    },
+    types::SqlType,
+    value::Datum,
 };
 use twofold_proto::{
     format::ClusterVersion,
@@ -27,11 +33,8 @@ use crate::{
         variable_slot,
     },
     exec::statement::Compiled,
-    expression::{Conversion, tree::Expr},
     plan::{access_path::as_own, point::equated},
     rewrite::{conditions::contains, json_text::normalized, local_time::parses_dates},
-    types::{Declared, NumberFormat, SqlType},
-    value::Datum,
 };
 
 /// Adds the procedure of a call to the routine, and returns it with its position there.

@@ -1,6 +1,10 @@
 //! Parses the SQL statements and expressions of a program, and refuses those that its kind cannot contain.
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes as common},
+    types::SqlType,
+};
 use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
 
 use super::{
@@ -8,7 +12,6 @@ use super::{
     dynamic_sql_forbidden, result_forbidden,
 };
 use crate::{
-    error::{SqlError, codes as common},
     parse::{
         Parsed, Parser, Scanner, Syntax, VariableName,
         audit::Audited,
@@ -17,7 +20,6 @@ use crate::{
         syntax_error, text,
     },
     session::{Identity, Session},
-    types::SqlType,
 };
 
 /// The first words of statements that no program can contain, and their names in the error.

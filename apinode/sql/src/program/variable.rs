@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use twofold_proto::{catalog::ColumnDef, schema::Column};
-
-use super::codes;
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes as common},
     expression::{Context, store::stored_value},
     types::SqlType,
     value::Datum,
 };
+use twofold_proto::{catalog::ColumnDef, schema::Column};
+
+use super::codes;
 
 /// The slot that holds the value of `NOW()`, so that a statement which calls it need not be bound again.
 pub const CLOCK_SLOT: usize = 0;
@@ -89,7 +89,7 @@ impl Variable {
     }
 
     /// One of its values as a user variable holds it.
-    pub fn for_user_variable(&self, value: Datum) -> Datum {
+    pub(crate) fn for_user_variable(&self, value: Datum) -> Datum {
         if self.sql_type.is_date_or_time() && !value.is_null() {
             Datum::Text(value.render(self.sql_type))
         } else {

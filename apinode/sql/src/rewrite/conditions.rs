@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use twofold_expr::search::MATCH;
-use twofold_proto::collation::Collator;
-
-use crate::{
+use twofold_expr::{
     expression::{Binary, Context, Conversion, Function, Unary, set::Class, tree::Expr},
+    search::MATCH,
     types::SqlType,
     value::Datum,
 };
+use twofold_proto::collation::Collator;
 
 /// Identifies a column within a statement.
 pub type ColumnId = usize;

@@ -4,14 +4,12 @@
 //! reads such a column, its plan therefore has a conversion to MySQL's normal form. Strings are also converted before SQL stores
 //! them, because only then is `1.50` known to be a DOUBLE and not a DECIMAL.
 
-use twofold_expr::expression::json::normal_input;
-use twofold_proto::schema::Schema;
-
-use crate::{
-    expression::{Function, tree::Expr},
+use twofold_expr::{
+    expression::{Function, json::normal_input, tree::Expr},
     types::SqlType,
     value::Datum,
 };
+use twofold_proto::schema::Schema;
 
 fn converted(text: Expr, is_column: bool) -> Expr {
     Expr::Call(Function::JsonOfText, vec![text, Expr::Constant(is_column.into(), SqlType::BIGINT)])

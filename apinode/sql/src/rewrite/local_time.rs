@@ -1,11 +1,12 @@
 //! Rows and indexes hold a TIMESTAMP as an instant in UTC, whereas statements see it in the session's time zone.
 
-use super::conditions::contains;
-use crate::{
+use twofold_expr::{
     expression::{Conversion, function::Argument, tree::Expr},
     time_zone::TimeZone,
     types::SqlType,
 };
+
+use super::conditions::contains;
 
 /// An expression of stored rows that sees each TIMESTAMP as a local time.
 pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
@@ -21,7 +22,7 @@ pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
 /// Whether an expression reads a date from a string that is not constant. Such a string can have an offset, which is converted to
 /// the session's time zone.
 pub fn parses_dates(expr: &Expr) -> bool {
-    use crate::expression::Function::{Earlier, Later, Part, SignedPart, YearOf};
+    use twofold_expr::expression::Function::{Earlier, Later, Part, SignedPart, YearOf};
     let is_string = |operand: &Expr| operand.bound_type().is_string() && !operand.is_constant();
     contains(expr, &|part| match part {
         Expr::Convert(_, Conversion::Declare(_)) => false,

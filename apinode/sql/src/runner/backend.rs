@@ -4,10 +4,22 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::{
     query::Query,
-    request::{End, Failure, Results},
+    request::{End, Results},
+};
+use twofold_expr::{
+    budget::KeptRows,
+    error::SqlError,
+    expression::{
+        Context,
+        stored_call::{CallingView, Request},
+        tree::Expr,
+        user_lock,
+    },
+    value::Datum,
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::{TableId, TableSet},
     limits::LARGE_ROW_BYTES_MAX,
     message::WhenLocked,
@@ -25,21 +37,12 @@ use super::{
 };
 use crate::{
     bind::tree::Statement,
-    budget::KeptRows,
-    error::SqlError,
     exec::{
         self, ClusterState, Consistency, Entered, Execution, Halt, IndexScan, LockUse, Locked, Pending,
         Replies, Route, Snapshot, TempFile, Transaction, backend::Backend, statement::Compiled,
     },
-    expression::{
-        Context,
-        stored_call::{CallingView, Request},
-        tree::Expr,
-        user_lock,
-    },
     plan::{statement::Query as Plan, statistics::TableStatistics},
     system::table::SystemTable,
-    value::Datum,
     wire::result::Done,
 };
 

@@ -2,8 +2,19 @@
 
 use std::sync::Arc;
 
-use twofold_cluster_client::request::{Durability, Operations, Options};
+use twofold_cluster_client::request::{Operations, Options};
+use twofold_expr::{
+    charset::Charset,
+    collation::UTF8MB4,
+    collator,
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    sql_mode::SqlMode,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
+    Durability,
     catalog::{ColumnDef, TableDef},
     error::Error,
     mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
@@ -19,17 +30,9 @@ use super::{
 };
 use crate::{
     bind::{TableAlteration, WriterZones, keeps_meaning, table_text::TableText},
-    charset::Charset,
-    collation::UTF8MB4,
-    collator,
-    error::{SqlError, codes},
-    expression::{Context, tree::Expr},
     parse::logical_partitions::LogicalPartitions,
     privilege::Privilege,
     session::GTID_VARIABLES,
-    sql_mode::SqlMode,
-    types::SqlType,
-    value::Datum,
 };
 
 /// How long the description of a rebuild is kept, in milliseconds.

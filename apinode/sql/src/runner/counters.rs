@@ -10,13 +10,18 @@ use twofold_cluster_client::{
     request::{Operations, Options, Results},
     scan,
 };
+use twofold_expr::{
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     Durability,
     error::{Error, ErrorCode},
     filter::{Comparison, FilterBuilder},
     ids::{Epoch, TableId},
     index::EntryRange,
-    operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Change, Columns, Operation, OperationKind},
+    result::{ResultCode, ResultRef},
     row::encode_row,
     schema::{Index, Schema},
     time::Time,
@@ -28,9 +33,7 @@ use twofold_stream::replication::counters::{NEXT, definition};
 use super::{Guard, ddl::define, handle::Handle};
 use crate::{
     auto_increment::{IdCache, LEASE, exhausted, type_max},
-    error::{SqlError, codes},
     exec::{IndexScan, KEYS_AT_ONCE},
-    types::SqlType,
 };
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.

@@ -3,7 +3,9 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use crate::{account::Grants, budget::Kept, wire::packet::Packets};
+use twofold_expr::budget::Kept;
+
+use crate::{account::Grants, wire::packet::Packets};
 
 /// The rows that the client has not fetched, as payloads of the binary protocol.
 #[derive(Debug)]

@@ -2,6 +2,12 @@
 
 use std::io;
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level, tree::Expr},
+    value::Datum,
+};
+
 use super::{
     Stop,
     output::{Output, Writer},
@@ -9,10 +15,7 @@ use super::{
 };
 use crate::{
     bind::tree::{Delivery, Select, Setting},
-    error::{SqlError, codes},
     exec::{Pending, rows::row_count, statement::Compiled},
-    expression::{Context, Level, tree::Expr},
-    value::Datum,
     wire::result::{Done, ResultColumn},
 };
 

@@ -8,16 +8,20 @@ use crate::parse::{Parsed, digest::digest_text};
 /// A default database and a normalized text.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DigestKey {
+    /// `None` if the session had none.
     pub database: Option<String>,
+    /// The statement without its literals.
     pub text: String,
 }
 
 /// Identifies a statement in the table of one thread.
 #[derive(Debug)]
 pub struct Digest {
+    /// What executions are grouped by.
     pub key: Arc<DigestKey>,
     /// A generation of the table, and the position in it.
     pub slot: Cell<Option<(u64, usize)>>,
+    /// Set if the audit log records statements of its kind.
     pub audited: Option<Audited>,
     /// Counts the executions of statements of its kind.
     pub(super) kind: Option<Counter>,

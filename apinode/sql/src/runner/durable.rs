@@ -4,8 +4,10 @@
 
 use std::{cell::Cell, io, sync::Arc};
 
-use twofold_cluster_client::request::{Dependency, Durability, Request};
+use twofold_cluster_client::request::{Dependency, Request};
+use twofold_expr::value::Datum;
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorClass},
     schema::Schema,
 };
@@ -19,7 +21,6 @@ use super::{
 use crate::{
     bind::{Transaction, tree::Statement},
     exec::statement::Compiled,
-    value::Datum,
 };
 
 /// The DURABILITY options of the tables that the session's transaction, or its statement, has used. The cluster client cannot see

@@ -1,5 +1,6 @@
 //! SET GLOBAL, SET PERSIST and RESET PERSIST. The catalog holds the values, so they apply to all API nodes and survive restarts.
 
+use twofold_expr::{error::SqlError, expression::Context, time_zone::TimeZone, value::Datum};
 use twofold_proto::{
     catalog_delta::CatalogDelta,
     error::ErrorCode,
@@ -7,7 +8,7 @@ use twofold_proto::{
 };
 
 use super::{Runner, ddl::define::changed, read_only::is_read_only_setting};
-use crate::{bind::tree::Setting, error::SqlError, expression::Context, time_zone::TimeZone, value::Datum};
+use crate::bind::tree::Setting;
 
 const GLOBAL: &str = "global.";
 

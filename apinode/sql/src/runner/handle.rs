@@ -15,14 +15,13 @@ use std::{
 use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
     query::Query,
-    request::{
-        Answer, Durability, Failure, Isolation, Operations, Options, Request, Results, Scope,
-        SnapshotDescription,
-    },
+    request::{Answer, Isolation, Operations, Options, Request, Results, Scope, SnapshotDescription},
     tables::Awaited,
 };
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::{Epoch, TableSet},
     message::Optimistic,
     schema::Schema,

@@ -10,9 +10,12 @@ use std::{
 
 use twofold_cluster_client::{
     query::Query,
-    request::{Answer, CatalogVersion, Dependency, Durability, Request, Results},
+    request::{Answer, CatalogVersion, Dependency, Request, Results},
+    tables::Tables,
 };
+use twofold_expr::{error::SqlError, expression::function, value::Datum};
 use twofold_proto::{
+    Durability,
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -21,17 +24,14 @@ use twofold_proto::{
     time::{ClusterTime, Time},
 };
 
-use super::{Counts, Name, Quota, Sizes, Tables, accounts::user::User, counters::CounterKey};
+use super::{Counts, Name, Quota, Sizes, accounts::user::User, counters::CounterKey};
 use crate::{
     account::Account,
     auto_increment::IdCache,
-    error::SqlError,
     exec::{IndexScan, Pending, Replies, TempFile},
-    expression::function,
     plan::statistics::TableStatistics,
     session::Identity,
     system::lock_waits::Clients,
-    value::Datum,
 };
 
 /// All that is not a pure function of a thread's statements. Randomness comes from [`function::Host`].
@@ -104,13 +104,11 @@ pub trait Cluster {
     }
 
     /// The number of the latest membership view that the client knows. It is at least that of every reply so far.
-    #[doc(hidden)]
     fn view_number(&self) -> ViewNumber {
         ViewNumber::default()
     }
 
     /// Whether every primary is in this process, so that most reads outside a coordinator take no round trip.
-    #[doc(hidden)]
     fn has_only_local_primaries(&self) -> bool {
         false
     }
@@ -157,8 +155,11 @@ pub trait Scheduler {
 /// The level of a line in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Severity {
+    /// Omitted by default.
     Debug,
+    /// An ordinary event.
     Info,
+    /// An event that may need an operator.
     Warning,
 }
 
@@ -173,6 +174,7 @@ pub struct NodeStatus {
     pub refused: u64,
     /// The spill files that have been created.
     pub spill_files: u64,
+    /// The connections that are open.
     pub connected: usize,
     /// The largest value that `connected` has had.
     pub most_connected: usize,

@@ -1,5 +1,11 @@
 //! LOAD DATA LOCAL INFILE: receives a client's file and inserts its lines in batches, all in one statement's transaction.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level, WARNINGS_MAX, tree::Expr},
+    sql_mode::SqlMode,
+    value::Datum,
+};
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::{
@@ -13,12 +19,8 @@ use crate::{
         tree::{Conflict, Load},
     },
     delimited::Line,
-    error::{SqlError, codes},
     exec::{backend::Backend, statement::Compiled},
-    expression::{Context, Level, WARNINGS_MAX, tree::Expr},
     loader::{Assigned, Loader, Loading, Row},
-    sql_mode::SqlMode,
-    value::Datum,
     wire::result::Done,
 };
 

@@ -48,7 +48,7 @@ mod user_locks;
 
 use std::io;
 
-pub use twofold_cluster_client::tables::Tables;
+use twofold_expr::error::SqlError;
 use twofold_proto::{error::Error, failure::Failure};
 
 pub use self::{
@@ -65,14 +65,11 @@ pub use self::{
     thread::{NodeSettings, Thread},
     transaction::{NewRows, RowSession},
 };
-use crate::error::SqlError;
 pub use crate::{
     counter::{Counter, Counts},
     parse::audit::Audited,
 };
 
-/// The database of our own tables.
-pub const SYSTEM_DATABASE: &str = crate::session::SYSTEM_DATABASE;
 /// The table of memcached's items, which every API node needs in order to start.
 pub const MEMCACHED_TABLE: &str = "memcached";
 

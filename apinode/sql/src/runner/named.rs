@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    value::Datum,
+};
+
 use super::{
     Counter, Stop,
     output::Output,
@@ -11,10 +17,7 @@ use super::{
 };
 use crate::{
     bind::expressions::variable_copies::charged_bytes,
-    budget::Kept,
-    error::{SqlError, codes},
     parse::named::{self, Action, Named},
-    value::Datum,
     wire::result::Done,
 };
 

@@ -2,10 +2,11 @@
 
 use std::io;
 
+use twofold_expr::value::Datum;
+
 use super::Stop;
 use crate::{
     exec::{Pending, ResultWriter, StoredRow},
-    value::Datum,
     wire::result::{DefinitionCache, ResultColumn},
 };
 
@@ -16,14 +17,12 @@ pub trait Writer {
     /// Begins a result.
     fn begin(&mut self, columns: &[ResultColumn]);
     /// Like `begin`, for columns that are the same in each execution.
-    #[doc(hidden)]
     fn begin_cached(&mut self, columns: &[ResultColumn], _cache: &DefinitionCache) {
         self.begin(columns);
     }
     /// A row of it. Whether so much waits now that it is to be sent.
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
     /// Like `row`, without converting the values first. `None` if the writer needs them converted.
-    #[doc(hidden)]
     fn stored_row(&mut self, _columns: &[ResultColumn], _row: &StoredRow<'_>) -> Option<bool> {
         None
     }
@@ -103,6 +102,7 @@ impl<F: AsyncFn() -> io::Result<()>> Writer for Gate<'_, F> {
 
 /// Where the rows of a result go.
 pub struct Output<'c> {
+    /// Encodes them for the client's protocol.
     pub writer: &'c mut dyn Writer,
     /// How many warnings the statement has given.
     pub warnings: u16,

@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, fmt, rc::Rc};
 
 use twofold_cluster_client::request::CatalogVersion;
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+};
 
 use super::{Counter, Digest, Presence, Runner, cursor::Cursor};
 use crate::{
     bind::PlaceholderTypes,
-    budget::Kept,
-    error::{SqlError, codes},
     exec::statement::Compiled,
     parse::{Parsed, Syntax, text},
     session::{BindScope, PACKET_MAX},
@@ -22,14 +24,19 @@ const BYTES_MAX: usize = PACKET_MAX;
 /// A prepared statement.
 #[derive(Debug)]
 pub struct Prepared {
+    /// Its syntax tree.
     pub parsed: Rc<Parsed>,
+    /// The types and long values that the client has sent.
     pub parameters: Parameters,
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
     pub bound: Option<(BindScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
+    /// As the client wrote it.
     pub text: String,
+    /// For statement statistics.
     pub digest: Rc<Digest>,
     /// The default database when it was prepared. A later USE does not redirect it.
     pub database: Option<String>,
+    /// The rows that COM_STMT_FETCH has yet to read.
     pub cursor: Option<Cursor>,
     /// Why a value that was sent ahead is incomplete. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports it.
     pub late_error: Option<SqlError>,
@@ -140,7 +147,6 @@ impl PreparedStatements {
     }
 
     /// The bytes of the values that were sent ahead of their executions.
-    #[doc(hidden)]
     pub fn long_data_bytes(&self) -> usize {
         self.by_number.values().map(|prepared| prepared.parameters.bytes()).sum()
     }

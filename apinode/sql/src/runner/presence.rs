@@ -2,6 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
+use twofold_expr::{budget::Allowance, error::SqlError};
 use twofold_proto::{
     error::Error,
     ids::{IndexId, TableId},
@@ -9,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::{Audited, Counter, Counts, Digest, Guard, accounts::user::User};
-use crate::{budget::Allowance, error::SqlError, session::Identity};
+use crate::session::Identity;
 
 /// A session's connection, as the process list, KILL and the statement statistics know it.
 pub trait Presence {
@@ -49,6 +50,7 @@ pub trait Presence {
 /// A statement for [`Presence::record`].
 #[derive(Debug)]
 pub struct Executed {
+    /// When the statement started.
     pub began: Time,
     /// Its rows, or why it failed; `None` if it was dropped before its end.
     pub end: Option<Result<u64, SqlError>>,

@@ -3,16 +3,18 @@
 //! Data nodes and management nodes enforce the rule. They never see an UPDATE that matches no row or a change of a counter, and
 //! they would refuse a rebuild only after its copy.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level},
+    value::Datum,
+};
 use twofold_proto::{format::ClusterVersion, replication::read_only, sql_profile::SqlSettings};
 
 use super::{Runner, table_locks::changed_tables};
 use crate::{
     bind::tree::{Setting, Statement},
-    error::{SqlError, codes},
-    expression::{Context, Level},
     privilege::Privilege,
     session::variables::{switch, wrong_value},
-    value::Datum,
 };
 
 const READ_ONLY: &str = "global.read_only";

@@ -6,8 +6,16 @@ use std::{
     rc::Rc,
 };
 
-use twofold_cluster_client::request::{CatalogVersion, Durability, Options};
+use twofold_cluster_client::request::{CatalogVersion, Options};
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::{Context, Level, Warnings, function::Generators, user_lock, variable},
+    sql_mode::SqlMode,
+    value::Datum,
+};
 use twofold_proto::{
+    Durability,
     collation::Collator,
     error::{Error, ErrorCode},
     time::Time,
@@ -37,16 +45,10 @@ use crate::{
         PlaceholderTypes,
         tree::{Delivery, Given, Select, Setting, Show, Statement},
     },
-    budget::Kept,
-    error::{SqlError, codes},
     exec::{Pending, statement::Compiled},
-    expression::{Context, Level, Warnings, function::Generators, user_lock, variable},
     parse::Parsed,
     session::{Identity, OWN_DATABASE, Session},
-    sql_mode::SqlMode,
-    value::Datum,
-    wire::compression::Algorithm,
-    wire::{result::Done, status},
+    wire::{compression::Algorithm, result::Done, status},
 };
 
 /// What a statement has come to.
@@ -62,6 +64,7 @@ pub enum Outcome {
 pub struct Runner {
     pub(super) thread: Rc<Thread>,
     pub(super) presence: Rc<dyn Presence>,
+    /// The variables and the identity of the connection.
     pub session: Session,
     /// `None` if the session's access does not depend on `mysql.user`.
     pub watch: Option<Box<dyn Watch>>,
@@ -108,6 +111,7 @@ pub struct Runner {
 }
 
 impl Runner {
+    /// A session with default settings and no transaction.
     pub fn new(thread: Rc<Thread>, presence: Rc<dyn Presence>) -> Runner {
         let mut session = Session::new(presence.number(), Identity::root());
         session.node_query_memory = thread.node.query_memory;

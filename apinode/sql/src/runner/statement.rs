@@ -3,6 +3,12 @@
 use std::{rc::Rc, time::Duration};
 
 use twofold_cluster_client::request::CatalogVersion;
+use twofold_expr::{
+    budget::Kept,
+    charset::Charset,
+    error::{SqlError, codes},
+    value::Datum,
+};
 use twofold_proto::{
     error::{ErrorCode, counted},
     format::ClusterVersion,
@@ -19,9 +25,6 @@ use super::{
 };
 use crate::{
     bind::{Binder, ImplicitCommit, TableName, Transaction, purge_in_progress, tree::Statement},
-    budget::Kept,
-    charset::Charset,
-    error::{SqlError, codes},
     exec::{Pending, statement::Compiled},
     parse::{
         Parsed, Scanner, hint,
@@ -30,7 +33,6 @@ use crate::{
         template::{self, Template},
     },
     session::{Isolation, hints::Hinted},
-    value::Datum,
 };
 
 /// How often a statement is bound, while tables or primaries change under it.

@@ -3,11 +3,14 @@
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::{
-    request::{CatalogVersion, End, Failure, Locking, Scope},
+    request::{CatalogVersion, End, Locking, Scope},
     scan,
+    tables::Tables,
 };
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::TableId,
     message::WhenLocked,
@@ -19,7 +22,6 @@ use twofold_proto::{
 };
 
 use super::{
-    SYSTEM_DATABASE, Tables,
     ddl::alter::was_overtaken,
     handle::Handle,
     run::Runner,
@@ -31,7 +33,7 @@ use super::{
 };
 use crate::{
     bind::{Define, TableLock, TableName, tree::Statement},
-    error::{SqlError, codes},
+    session::SYSTEM_DATABASE,
 };
 
 /// The longest time between two requests that keep the holder alive, and so notice its end.

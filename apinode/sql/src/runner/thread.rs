@@ -9,6 +9,7 @@ use std::{
 };
 
 use twofold_cluster_client::request::CatalogVersion;
+use twofold_expr::value::Datum;
 use twofold_proto::{
     error::Error,
     ids::IndexId,
@@ -23,7 +24,6 @@ use crate::{
     parse::{template, template_cache::TemplateCache},
     plan::statement::Query,
     session::{BindScope, ClusterSettings, ReplicationRole},
-    value::Datum,
 };
 
 /// Plans that a thread keeps.
@@ -105,7 +105,6 @@ impl Thread {
     }
 
     /// Runs events, expires rows and trains vector indexes, for as long as it is polled. One thread of each node does so.
-    #[doc(hidden)]
     pub fn scheduler(self: Rc<Thread>) -> Pending<'static, ()> {
         Box::pin(super::scheduler::run(self))
     }

@@ -9,17 +9,15 @@ use std::{
     time::Duration,
 };
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+    value::Datum,
+};
 use twofold_proto::time::Time;
 
 use super::{Outcome, Output, Runner, Stop, Writer};
-use crate::{
-    bind::tree::Statement,
-    error::{SqlError, codes},
-    exec::statement::Compiled,
-    expression::Context,
-    value::Datum,
-    wire::result::ResultColumn,
-};
+use crate::{bind::tree::Statement, exec::statement::Compiled, wire::result::ResultColumn};
 
 fn exceeded() -> SqlError {
     let text = "Query execution was interrupted, maximum statement execution time exceeded";

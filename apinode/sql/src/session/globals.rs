@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+    value::Datum,
+};
 use twofold_proto::{Durability, format::ClusterVersion, globals::Globals, replication::read_only};
 
 use super::{
     Session,
     variables::{is_same, warn, wrong_value},
 };
-use crate::{
-    error::{SqlError, codes},
-    expression::Context,
-    parse::ALL_VARIABLES,
-    privilege::Privilege,
-    value::Datum,
-};
+use crate::{parse::ALL_VARIABLES, privilege::Privilege};
 
 /// The session variables that SET GLOBAL can change.
 const SETTABLE: [&str; 19] = [

@@ -1,11 +1,12 @@
 //! The hint SET_VAR, which gives a variable another value for one statement.
 
-use super::Session;
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
     expression::{Context, Level, Warnings},
     value::Datum,
 };
+
+use super::Session;
 
 /// The variables that MySQL lets a hint set, and that have an effect here.
 const HINTABLE: [&str; 15] = [

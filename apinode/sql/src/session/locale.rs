@@ -1,6 +1,6 @@
 //! The names of months and days that `lc_time_names` selects.
 
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
     value::Datum,
 };

@@ -1,11 +1,12 @@
 //! The system variables that have no field in [`Session`](super::Session): their defaults, and the values that they accept.
 
-use super::{PACKET_MAX, VERSION};
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
     expression::{WARNINGS_MAX, function::cipher::ENCRYPTION_MODES},
     value::Datum,
 };
+
+use super::{PACKET_MAX, VERSION};
 
 /// How a variable may be set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,8 +2,18 @@
 
 use std::time::Duration;
 
-use twofold_cluster_client::request::Durability;
-use twofold_proto::{format::ClusterVersion, mysql_replication::BinaryLog, replication::SITES_MAX};
+use twofold_expr::{
+    budget::STATEMENT_MIN,
+    charset::{Charset, Encoding},
+    collator,
+    error::{Code, SqlError, codes},
+    expression::{Context, Level, function::cipher::ENCRYPTION_MODES},
+    sql_mode::SqlMode,
+    value::Datum,
+};
+use twofold_proto::{
+    Durability, format::ClusterVersion, mysql_replication::BinaryLog, replication::SITES_MAX,
+};
 
 use super::{
     Charsets, FunctionSettings, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
@@ -13,16 +23,7 @@ use super::{
         VARIABLES, YEAR, known,
     },
 };
-use crate::{
-    budget::STATEMENT_MIN,
-    charset::{Charset, Encoding},
-    collator,
-    error::{Code, SqlError, codes},
-    expression::{Context, Level, function::cipher::ENCRYPTION_MODES},
-    privilege::Privilege,
-    sql_mode::SqlMode,
-    value::Datum,
-};
+use crate::privilege::Privilege;
 
 const REPEATABLE_READ: &str = "repeatable_read";
 const REPLICA: &str = "twofold_replica";
@@ -114,7 +115,7 @@ impl Session {
 
     /// The longest wait for a lock on a whole table: `lock_wait_timeout`. Its default is MySQL's under the InnoDB profile,
     /// and otherwise the timeout for row locks. `None` before cluster version 6.
-    pub fn table_lock_timeout(&self) -> Option<Duration> {
+    pub(crate) fn table_lock_timeout(&self) -> Option<Duration> {
         let default = self.cluster?.lock_wait_timeout;
         let seconds = self.variables.get(TABLE_LOCK_TIMEOUT).and_then(Datum::to_i128);
         let own = seconds.map(|seconds| Duration::from_secs(seconds as u64));
@@ -145,7 +146,7 @@ impl Session {
     }
 
     /// The rows of SHOW VARIABLES: names and values as text.
-    pub fn shown_variables(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn shown_variables(&self) -> Vec<(&'static str, String)> {
         self.variables().into_iter().map(|(name, value)| (name, shown(name, &value))).collect()
     }
 

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use twofold_expr::{error::SqlError, types::SqlType, value::Datum};
 use twofold_proto::{disk_table::DiskTableReport, ids::Endpoint, message::Report, schema::Schema};
 
 use super::{NUMBER, Part, TEXT, Take, id, names, owners};
-use crate::{error::SqlError, name::TableName, types::SqlType, value::Datum};
+use crate::name::TableName;
 
 pub(super) const COLUMNS: &[(&str, SqlType)] = &[
     ("node_id", NUMBER),

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use twofold_cluster_client::{request::Inspected, tables::Tables};
+use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
     ids::TransactionId,
     message::{AwaitedLock, WaitReport},
@@ -11,7 +12,7 @@ use twofold_proto::{
 };
 
 use super::{LONG, NUMBER, TEXT, locked_key, owners};
-use crate::{name::TableName, types::SqlType, value::Datum};
+use crate::name::TableName;
 
 const SECOND: i64 = 1_000_000;
 
@@ -52,13 +53,17 @@ pub const COLUMNS: &[(&str, SqlType)] = &[
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Client {
+    /// The frontend that it uses.
     pub protocol: Option<String>,
     /// The ID for KILL, if it is in the process list.
     pub connection: Option<u32>,
+    /// Its account's name.
     pub user: Option<String>,
+    /// Its address.
     pub host: Option<String>,
     /// For how long it has run its statement, or has been idle.
     pub seconds: Option<u64>,
+    /// The statement that it is running.
     pub statement: Option<String>,
 }
 

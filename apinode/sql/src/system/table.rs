@@ -1,5 +1,7 @@
 //! Names every table whose rows the API node computes: in `information_schema`, `performance_schema`, `mysql`, `sys` and `twofold`.
 
+use twofold_expr::types::SqlType;
+
 use super::{NUMBER, System, TEXT, lock_waits, owned};
 use crate::{
     information::{
@@ -8,7 +10,6 @@ use crate::{
     },
     name::TableName,
     session::{OWN_DATABASE, SYSTEM_DATABASE},
-    types::SqlType,
 };
 
 /// A table whose rows the API node computes.

@@ -1,13 +1,11 @@
 //! What a client asks, and the values of a prepared statement's placeholders.
 
-use super::{
-    packet::{Payload, malformed},
-    result::Kind,
-};
-use crate::{
+use super::packet::{Payload, malformed};
+use twofold_expr::{
     charset::Charset,
     decimal::Decimal,
     error::{SqlError, codes},
+    kind::Kind,
     temporal,
     value::Datum,
     wide::Wide,

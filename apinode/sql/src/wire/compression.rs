@@ -2,8 +2,9 @@
 //!
 //! A frame's header has its length (3 bytes), its number, and the length of its content (3 bytes; 0 if that is not compressed).
 
+use twofold_expr::error::{SqlError, codes};
+
 use super::packet::PART_MAX;
-use crate::error::{SqlError, codes};
 
 const HEADER: usize = 7;
 /// As in MySQL, fewer bytes are sent as they are.

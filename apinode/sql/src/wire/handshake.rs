@@ -1,14 +1,15 @@
 //! How a connection begins: the server's greeting, the client's answer, and who that is.
 
+use twofold_expr::{
+    charset::Charset,
+    error::{SqlError, codes},
+};
+
 use super::{
     capability, collation,
     compression::Algorithm,
     packet::{Packets, Payload, Put, malformed},
     password::{Method, NONCE},
-};
-use crate::{
-    charset::Charset,
-    error::{SqlError, codes},
 };
 
 /// Bytes of a payload before the client is known.

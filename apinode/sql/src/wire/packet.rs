@@ -2,14 +2,15 @@
 
 use std::borrow::Cow;
 
-use super::compression::{Algorithm, Frames};
-use crate::{
+use twofold_expr::{
     charset::{Charset, Encoding},
     error::{SqlError, codes},
 };
 
+use super::compression::{Algorithm, Frames};
+
 /// Bytes of a packet's payload that say that another one belongs to it.
-pub const PART_MAX: usize = 0xff_ffff;
+pub(crate) const PART_MAX: usize = 0xff_ffff;
 const HEADER: usize = 4;
 /// What a connection at rest keeps of its buffers, in bytes.
 const KEPT: usize = 16 << 10;
@@ -153,7 +154,6 @@ impl Packets {
     }
 
     /// The memory of the input that has not been taken, in bytes.
-    #[doc(hidden)]
     pub fn input_capacity(&self) -> usize {
         let frames = self.frames.as_ref().map_or(0, |frames| frames.input.capacity() + frames.next_length());
         self.input.capacity() + self.parts.capacity() + frames
@@ -212,7 +212,6 @@ impl Packets {
     }
 
     /// Removes the packet that was being written when a panic interrupted [`Packets::put`].
-    #[doc(hidden)]
     pub fn discard_unfinished(&mut self) {
         if let Some(start) = self.unfinished.take() {
             self.output.truncate(start);
@@ -368,7 +367,7 @@ impl<'a> Payload<'a> {
     }
 
     /// All up to a zero byte, or to the end where there is none.
-    pub fn until_zero(&mut self) -> &'a [u8] {
+    pub(crate) fn until_zero(&mut self) -> &'a [u8] {
         let length = self.0.iter().position(|&byte| byte == 0).unwrap_or(self.0.len());
         let (bytes, rest) = self.0.split_at(length);
         self.0 = rest.get(1..).unwrap_or_default();

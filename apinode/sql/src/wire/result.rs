@@ -1,22 +1,22 @@
 //! What a client is answered: OK, an error, or columns and rows.
 
-pub use twofold_expr::kind::Kind;
-
 use std::cell::RefCell;
 
+use twofold_expr::{
+    charset::{Charset, Encoding},
+    declared::NumberFormat,
+    error::SqlError,
+    kind::Kind,
+    temporal,
+    types::{NOT_FIXED, SqlType},
+    value::Datum,
+};
 use twofold_proto::collation::{Collator, Repertoire};
 
 use super::{
     capability, flag,
     packet::{Packets, Put},
     status,
-};
-use crate::{
-    charset::{Charset, Encoding},
-    error::SqlError,
-    temporal,
-    types::{NOT_FIXED, NumberFormat, SqlType},
-    value::Datum,
 };
 
 /// A column of a result.
@@ -50,7 +50,6 @@ pub struct Details {
 }
 
 /// The encoded definitions of a statement's columns, with the number of the collation that they were encoded for.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct DefinitionCache(RefCell<(Option<u16>, Vec<Vec<u8>>)>);
 
@@ -160,7 +159,6 @@ impl Answers {
     }
 
     /// Like [`Answers::put_columns`], for the columns that `cache` belongs to.
-    #[doc(hidden)]
     pub fn put_cached_columns(
         &self,
         packets: &mut Packets,

@@ -1,5 +1,6 @@
+use twofold_expr::{decimal::Decimal, error::codes};
+
 use super::*;
-use crate::{decimal::Decimal, error::codes};
 
 const OLD: Answers = Answers { capabilities: 0, status: 2, warnings: 1 };
 const NEW: Answers = Answers { capabilities: capability::DEPRECATE_EOF, status: 2, warnings: 1 };

@@ -7,6 +7,7 @@ mod packet;
 mod request;
 pub mod sasl;
 
+use twofold_cluster_client::request::Results;
 use twofold_proto::{error::Error, time::ClusterTime};
 
 pub use self::packet::REQUEST_MAGIC;
@@ -21,10 +22,8 @@ use super::{
     command::Verb,
     item::{Keyspace, expiry},
 };
-use crate::request::Results;
 
 /// A response with the error of this line of the text protocol, for no particular request.
-#[doc(hidden)]
 pub fn unattributed_error(line: &str) -> Vec<u8> {
     let mut response = Vec::new();
     Header::default().report(Status::of_line(line), &mut response);

@@ -1,17 +1,15 @@
 //! Runs a command on one item: builds its operations, and turns their results into its response.
 
-use twofold_proto::{operation::ResultCode, time::ClusterTime};
+use twofold_proto::{result::ResultCode, time::ClusterTime};
+use twofold_sql::privilege::Privilege;
 
 use super::packet::{Access, Body, Header, Status, number};
-use crate::{
-    memcached::{
-        answer::{APPLIED, Answers, Found, Outcome, is_out_of_memory, parse, refused},
-        command::{Verb, signed, unsigned},
-        item::{self, Shape, expiry, unreadable},
-        mark::Mark,
-        operations::{Builder, Built, Conditions, Item, Row, Told},
-    },
-    sql::privilege::Privilege,
+use crate::memcached::{
+    answer::{APPLIED, Answers, Found, Outcome, is_out_of_memory, parse, refused},
+    command::{Verb, signed, unsigned},
+    item::{self, Shape, expiry, unreadable},
+    mark::Mark,
+    operations::{Builder, Built, Conditions, Item, Row, Told},
 };
 
 /// The CAS value of a write whose item has changed again or cannot be read. It must not be 0, which matches every item.

@@ -1,6 +1,10 @@
 //! FLUSHDB, FLUSHALL and SWAPDB.
 
-use twofold_cluster_client::{query::Streams, scan};
+use twofold_cluster_client::{
+    query::Streams,
+    request::{Answer, Operations, Request},
+    scan,
+};
 use twofold_proto::{error::ErrorCode, message::CatalogChange, operation::LockMode, redefine::Redefinition};
 use twofold_redis::{
     fault::Fault,
@@ -10,13 +14,10 @@ use twofold_redis::{
 };
 
 use super::{STEP_KEYS, walk};
-use crate::{
-    redis::{
-        Engine, Stop, Transaction,
-        multikey::support::{checked, database, int32, is, on_each},
-        stop::Retries,
-    },
-    request::{Answer, Operations, Request},
+use crate::redis::{
+    Engine, Stop, Transaction,
+    multikey::support::{checked, database, int32, is, on_each},
+    stop::Retries,
 };
 
 /// Runs FLUSHDB, FLUSHALL or SWAPDB outside a transaction, as changes of the catalog.

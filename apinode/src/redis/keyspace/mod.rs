@@ -13,7 +13,6 @@ use twofold_redis::{fault::Fault, glob, number, resp::Output, value::KeyType};
 
 pub(super) use self::flush::delete_all;
 pub use self::flush::flush;
-#[doc(hidden)]
 pub use self::snapshot::Dump;
 use self::walk::{Heads, Key, Walk, count_live, count_rows};
 use super::{

@@ -2,7 +2,10 @@
 
 use std::{any::Any, rc::Rc};
 
-use twofold_cluster_client::query::Streams;
+use twofold_cluster_client::{
+    query::Streams,
+    request::{Answer, Operations, Options, Request, Results, Scope},
+};
 use twofold_proto::{
     ids::TableSet,
     operation::{BodyRef, OperationKind, Projection},
@@ -16,13 +19,10 @@ use twofold_redis::{
 };
 
 use super::walk::{Heads, Walk};
-use crate::{
-    redis::{
-        Database, Engine, Stop,
-        stop::results,
-        transaction::transfer::{PageReader, push, whole_row},
-    },
-    request::{Answer, Operations, Options, Request, Results, Scope},
+use crate::redis::{
+    Database, Engine, Stop,
+    stop::results,
+    transaction::transfer::{PageReader, push, whole_row},
 };
 
 /// The head rows in one request. Each can have 1 MiB.

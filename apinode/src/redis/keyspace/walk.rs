@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use twofold_cluster_client::query::{Query, QuerySource, StepId, StepLimits, Streams};
+use twofold_cluster_client::{
+    query::{Query, QuerySource, StepId, StepLimits, Streams},
+    request::{Request, Scope},
+};
 use twofold_expr::{
     expression::tree::Expr,
     program::{
@@ -22,10 +25,7 @@ use twofold_proto::{
 };
 use twofold_redis::value::KeyType;
 
-use crate::{
-    redis::{Cluster, Stop},
-    request::{Request, Scope},
-};
+use crate::redis::{Cluster, Stop};
 
 const KEY: u16 = 0;
 const KIND: u16 = 1;

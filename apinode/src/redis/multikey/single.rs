@@ -73,7 +73,6 @@ pub(super) fn explain(command: &Command<'_>, out: &mut Output) -> Result<()> {
 }
 
 /// Checks the subcommand of XGROUP, XINFO or MEMORY and its number of arguments, as Redis does before it queues one.
-#[doc(hidden)]
 pub fn check_subcommand(command: &Command<'_>) -> Result<()> {
     let (name, known) = (command.spec.name, subcommands(command.spec.name));
     if known.is_empty()

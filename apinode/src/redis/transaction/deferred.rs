@@ -3,6 +3,7 @@
 //! They run at the start of the transaction's next request, so every later command sees their effect. If a reply differs, that request
 //! fails, and the transaction runs again without assumptions.
 
+use twofold_cluster_client::request::{End, Operations, Results};
 use twofold_proto::{format::ClusterVersion, operation::LockMode};
 use twofold_redis::{
     operation::{Assumed, Options, Outcome, Program, Task, put_command},
@@ -11,10 +12,7 @@ use twofold_redis::{
 };
 
 use super::{Name, Transaction};
-use crate::{
-    redis::Stop,
-    request::{End, Operations, Results},
-};
+use crate::redis::Stop;
 
 /// The keys that can have deferred commands, and the bytes of those of one key. Their pages are counted only once they have run.
 const KEYS_MAX: usize = 16;

@@ -1,5 +1,6 @@
 //! Commands in an interactive transaction.
 
+use twofold_cluster_client::request::Operations;
 use twofold_proto::{
     error::{Error, ErrorCode},
     limits::TRANSACTION_BYTES_MAX,
@@ -15,14 +16,11 @@ use twofold_redis::{
 };
 
 use super::{Name, PROGRAM_BYTES_MAX, RESERVED_STEP, RESULTS_BYTES, Transaction};
-use crate::{
-    redis::{
-        Pending, Stop,
-        batch::{self, Batch, Part, count_reads, is_divisible, lock_for},
-        engine::parse_reply,
-        multikey,
-    },
-    request::Operations,
+use crate::redis::{
+    Pending, Stop,
+    batch::{self, Batch, Part, count_reads, is_divisible, lock_for},
+    engine::parse_reply,
+    multikey,
 };
 
 /// Keys whose commands are sent to their primaries in one statement.
@@ -106,7 +104,6 @@ impl Transaction<'_> {
     }
 
     /// Runs a command and appends its reply, if that takes no request. This is the short path of [`Transaction::execute`].
-    #[doc(hidden)]
     #[inline]
     pub fn try_execute(&mut self, db: u8, command: &Command<'_>, out: &mut Output) -> Result<bool, Stop> {
         // A batch chooses the format of DUMP.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use twofold_cluster_client::request::Operations;
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -15,7 +16,7 @@ use twofold_redis::{
 };
 
 use super::{Locked, Name, STATEMENT_KEYS, Transaction};
-use crate::{redis::Stop, request::Operations};
+use crate::redis::Stop;
 
 /// The size of a head row that is fetched with its lock.
 const FETCHED_BYTES_MAX: usize = 8 << 10;
@@ -136,8 +137,7 @@ impl Transaction<'_> {
     }
 
     /// Whether a key is locked exclusively, or is assumed to be absent.
-    #[doc(hidden)]
-    pub fn has_locked(&self, db: u8, key: &[u8]) -> bool {
+    pub(crate) fn has_locked(&self, db: u8, key: &[u8]) -> bool {
         self.find(db, key).is_some_and(|(_, locked)| locked.is_exclusive)
     }
 

@@ -12,6 +12,7 @@ pub(super) mod transfer;
 use std::{any::Any, collections::BTreeMap, rc::Rc};
 
 use hashbrown::HashTable;
+use twofold_cluster_client::request::{Answer, Begin, End, Operations, Request, Results, Statement};
 use twofold_proto::{error::ErrorCode, message::TransactionState, operation::LockMode, placement::KeyHash};
 use twofold_redis::{
     event::Event,
@@ -25,7 +26,6 @@ use super::{
     engine::token,
     stop::{Retries, results},
 };
-use crate::request::{Answer, Begin, End, Operations, Request, Results, Statement};
 
 /// Bytes of the commands in one operation.
 pub(super) const PROGRAM_BYTES_MAX: usize = 2 << 20;
@@ -185,7 +185,6 @@ impl<'e> Transaction<'e> {
     }
 
     /// Whether an earlier attempt has assumed that a key or an element was absent, and was wrong.
-    #[doc(hidden)]
     pub fn has_misjudged(&self) -> bool {
         self.has_misjudged
     }

@@ -1,10 +1,12 @@
 //! Moves whole values between the data nodes and a transaction.
 
+use twofold_cluster_client::request::{End, Isolation, Operations, Options, Request, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
-    operation::{BodyRef, LockMode, OperationKind, OperationRef, ResultRef, ReturnedRow, WHOLE_ROW_BODY},
+    operation::{BodyRef, LockMode, OperationKind, OperationRef, WHOLE_ROW_BODY},
     placement::KeyHash,
+    result::{ResultRef, ReturnedRow},
     time::ClusterTime,
     wire::Reader,
 };
@@ -19,10 +21,7 @@ use twofold_redis::{
 };
 
 use super::{Locked, Name, Transaction};
-use crate::{
-    redis::{Stop, engine::token, stop::results},
-    request::{End, Isolation, Operations, Options, Request, Results},
-};
+use crate::redis::{Stop, engine::token, stop::results};
 
 /// The rows and bytes that one request reads or writes, about.
 const REQUEST_ROWS: usize = 1024;

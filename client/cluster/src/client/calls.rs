@@ -2,7 +2,9 @@
 //! worker has answered or the link is gone; so an answer never meets another's call.
 
 use twofold_proto::{
+    Durability,
     error::Error,
+    failure::TransactionToken,
     ids::{Epoch, IndexId, PartitionId, TableId, ViewNumber},
     links::LinkId,
     message::{Kind, LockOptions, QueryTarget},
@@ -12,7 +14,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use crate::request::{Durability, Policy, TransactionToken};
+use crate::request::Policy;
 
 use super::{Bounds, NEVER};
 

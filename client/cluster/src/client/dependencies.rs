@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    Durability,
     catalog::{CatalogTable, Definitions},
     ids::{Epoch, TableId},
     links::LinkId,
@@ -16,7 +17,7 @@ use super::{
     Client,
     calls::{Call, Owner, Stage, Work},
 };
-use crate::request::{Dependency, Durability, Policy};
+use crate::request::{Dependency, Policy};
 
 /// The durability of the tables that were used since the catalog or the configuration changed.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@
 use std::{collections::VecDeque, mem, ops::Range};
 
 use twofold_proto::{
+    Durability,
     direct::{Attempt, DirectRead, LocalWorkers, Requests},
     figure::{Figure, FigureKind},
     ids::{Epoch, WorkerId},
@@ -22,7 +23,7 @@ use super::{
     cluster::Peer,
     dispatch::Address,
 };
-use crate::request::{Dependency, Durability, Operations};
+use crate::request::{Dependency, Operations};
 
 /// A larger batch pays little for its message, and gains from prefetching and from several workers.
 pub(super) const BATCH_MAX: u16 = u128::BITS as u16;
@@ -68,7 +69,6 @@ impl Direct {
 
 impl Client {
     /// Makes the client read directly from this data node. The driver must then call [`Client::read_directly`] after each step.
-    #[doc(hidden)]
     pub fn set_local_node(&mut self, node: Life) {
         let (deferred, keys, request, reply) = Default::default();
         let direct =
@@ -77,20 +77,17 @@ impl Client {
     }
 
     /// Whether every primary is in this process.
-    #[doc(hidden)]
     pub fn has_only_local_primaries(&self) -> bool {
         !self.routes.used.is_empty() && self.routes.used.iter().all(|&link| self.local_worker(link).is_some())
     }
 
     /// Whether the steps since the last end of a turn have left nothing to send, as is usual after direct reads.
-    #[doc(hidden)]
     #[inline]
     pub fn has_nothing_to_send(&self) -> bool {
         self.direct.is_some() && !self.links.has_dirty() && !self.snapshots.has_fresh() && !self.seal_all
     }
 
     /// Runs the reads that the last step has set aside.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn read_directly(&mut self, now: Time, workers: &mut dyn LocalWorkers, effects: &mut Vec<Effect>) {
         if self.direct.as_ref().is_none_or(|direct| direct.deferred.is_empty()) {

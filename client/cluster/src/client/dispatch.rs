@@ -1,8 +1,10 @@
 //! Calls on their way: sent, tried again, cancelled, swept at their deadlines.
 
 use twofold_proto::{
+    Durability,
     access::transaction_number,
     error::{Error, ErrorClass, ErrorCode},
+    failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, ViewNumber},
     links::LinkId,
@@ -14,7 +16,7 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use crate::request::{Answer, Dependency, Durability, Failure, TransactionToken};
+use crate::request::{Answer, Dependency};
 
 use super::{
     Client, LEARNED_MAX, NEVER,

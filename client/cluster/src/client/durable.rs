@@ -9,7 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{Endpoint, Epoch, PartitionId, WorkerId},
     links::LinkId,
@@ -18,7 +20,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use crate::request::{Answer, Dependency, Durability, Failure, Results};
+use crate::request::{Answer, Dependency, Results};
 
 use super::{
     Client, NEVER,

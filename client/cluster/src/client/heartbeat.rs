@@ -33,14 +33,12 @@ impl Heartbeats {
 
 impl Client {
     /// The session of its transactions.
-    #[doc(hidden)]
     pub fn session(&self) -> Incarnation {
         self.setup.incarnation
     }
 
     /// Sends heartbeats for this session too. Workers end it when they stop, and keep it while they go on. A client that
     /// sends heartbeats must run no requests.
-    #[doc(hidden)]
     pub fn send_heartbeats_for(&mut self, session: Incarnation) {
         self.heartbeats.sessions.push(session);
         self.hasten_heartbeat();

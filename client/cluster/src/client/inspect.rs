@@ -60,7 +60,6 @@ impl Inspections {
 
 impl Client {
     /// The Redis keys that workers have deleted after their expiry, as of their last reports of evictions.
-    #[doc(hidden)]
     #[inline]
     pub fn expired_keys(&self) -> u64 {
         self.inspections.expired_keys.1

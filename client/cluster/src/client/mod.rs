@@ -27,7 +27,7 @@
 //! of an interactive transaction after its first, which only its user can repeat. A transaction that is tried again has
 //! a new id and keeps its timestamp. If a commit's answer is lost with its TC, the client asks for the outcome. The
 //! results come with it. A result that was too large to keep is reported as a failure that
-//! [is applied](crate::request::Failure::is_applied). An outcome
+//! [is applied](twofold_proto::failure::Failure::is_applied). An outcome
 //! that cannot be learned by the deadline is [`ErrorCode::OutcomePending`]; the client goes on asking for
 //! [`Request::Status`] and for the session's mark.
 //!
@@ -70,6 +70,7 @@ use std::{
 };
 
 use twofold_proto::{
+    Durability,
     access::Grant,
     catalog::{CatalogReceiver, Definitions},
     config::ClusterConfig,
@@ -90,9 +91,7 @@ use twofold_proto::{
 };
 
 pub use self::{origins::Origin, restarts::check_restart};
-use crate::request::{
-    Answer, CatalogVersion, Dependency, Durability, HandedOut, Options, Policy, Request, Scope,
-};
+use crate::request::{Answer, CatalogVersion, Dependency, HandedOut, Options, Policy, Request, Scope};
 use calls::{Calls, Owner, Terms, Within};
 use catalog::Change;
 use cluster::{Peer, Routes};
@@ -444,20 +443,17 @@ impl Client {
     }
 
     /// A client whose certificate has this grant, if it is restricted.
-    #[doc(hidden)]
     pub fn with_grant(setup: Setup, grant: Option<Arc<Grant>>) -> Client {
         let incarnation = grant.as_ref().map_or(setup.incarnation, |grant| grant.session(setup.incarnation));
         Client { grant, ..Client::new(Setup { incarnation, ..setup }) }
     }
 
     /// Replaces [`Effect::Catalog`], which copies the whole catalog, by [`Client::take_catalog`].
-    #[doc(hidden)]
     pub fn hand_off_catalogs(&mut self) {
         self.hands_off_catalogs = true;
     }
 
     /// The start time of the cluster and its catalog, if that has changed since the last call.
-    #[doc(hidden)]
     #[inline]
     pub fn take_catalog(&mut self) -> Option<(u32, Definitions)> {
         self.untaken_catalog.as_ref()?;
@@ -490,7 +486,6 @@ impl Client {
     }
 
     /// For the driver: whether a scan or a snapshot has sent something to the workers since the last call.
-    #[doc(hidden)]
     #[inline]
     pub fn take_fan_out(&mut self) -> bool {
         std::mem::take(&mut self.fans_out)

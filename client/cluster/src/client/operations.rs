@@ -8,17 +8,19 @@ use hashbrown::HashTable;
 use twofold_proto::{
     collation::bytes_prefix,
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
     locking_scan::LockingProgram,
     message::{self, ScanConf, TransactionState},
-    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef, ResultCode},
+    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef},
+    result::ResultCode,
     wire::{Malformed, Reader, Writer},
 };
 
-use crate::request::{Answer, Dependency, Failure, Operations, Options, Request, ResultDemand, Results};
+use crate::request::{Answer, Dependency, Operations, Options, Request, ResultDemand, Results};
 
 use super::{
     Client,

@@ -11,7 +11,6 @@ use super::{
 };
 
 /// What the frontend knows a transaction by.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// The token of a request in flight.
@@ -37,7 +36,6 @@ impl Client {
 
     /// Refuses what the requests with these tokens would commit, unless it is too late for that. They are answered either way.
     /// It takes effect at the next [`Input::Timer`](super::Input::Timer).
-    #[doc(hidden)]
     pub fn cancel_commits(&mut self, requests: &BTreeSet<u64>) {
         let commits = |call: &Call| match call.work {
             // A job commits its own transaction without asking the frontend again.
@@ -56,7 +54,6 @@ impl Client {
     }
 
     /// The transactions that may hold or await locks. One with a statement in flight can appear twice.
-    #[doc(hidden)]
     pub fn origins(&self) -> Vec<(TransactionId, Origin)> {
         let requests =
             self.locking_calls().map(|(_, call, token)| (call.token.transaction, Origin::Request(token)));
@@ -67,7 +64,6 @@ impl Client {
     }
 
     /// Whether the interactive transaction with this handle is open, or about to begin.
-    #[doc(hidden)]
     pub fn has_transaction(&self, handle: u64) -> bool {
         self.transactions.contains_key(&handle) || self.jobs.has_transaction(handle)
     }

@@ -3,6 +3,7 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::{Failure, TransactionToken},
     ids::Epoch,
     links::LinkId,
     message::{
@@ -13,7 +14,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use crate::request::{Answer, Failure, Results, TransactionToken};
+use crate::request::{Answer, Results};
 
 use super::{
     Client,

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     collation::bytes_prefix,
     error::{Error, ErrorClass, ErrorCode},
+    failure::Failure,
     ids::{PartitionId, ViewNumber},
     index::EntryRange,
     links::LinkId,
@@ -26,7 +27,7 @@ use super::{
     calls::{Owner, Stage, Terms, Within, Work},
     durable::Basis,
 };
-use crate::request::{Answer, Dependency, Failure, RangeStep, Results};
+use crate::request::{Answer, Dependency, RangeStep, Results};
 
 /// What a worker has answered.
 #[derive(Debug)]
@@ -93,7 +94,7 @@ impl Ranges {
     }
 
     /// Records what a worker's answer to a step rests on.
-    pub fn add_dependency(&mut self, number: u32, dependency: Dependency) {
+    pub(crate) fn add_dependency(&mut self, number: u32, dependency: Dependency) {
         self.open.get_mut(&number).expect("a step stays until its last answer").dependency.merge(dependency);
     }
 

@@ -1,8 +1,6 @@
 //! Answers to single operations, many in one buffer.
 
-use twofold_proto::error::Error;
-
-use crate::request::Failure;
+use twofold_proto::{error::Error, failure::Failure};
 
 /// The answers that came with one input: two allocations, however many there are.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -4,7 +4,9 @@
 use std::collections::VecDeque;
 
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
     links::LinkId,
@@ -20,8 +22,7 @@ use twofold_proto::{
 };
 
 use crate::request::{
-    self, Answer, Begin, Dependency, Durability, End, Failure, Isolation, Locking, Operations, Options,
-    Results, TransactionToken,
+    self, Answer, Begin, Dependency, End, Isolation, Locking, Operations, Options, Results,
 };
 
 use super::{

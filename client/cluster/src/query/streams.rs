@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX, QUERY_ITEMS_MAX, QUERY_PROGRAM_BYTES_MAX},
     message::{ALL_TAGS, QueryConf, QueryReq, QueryTarget},
     partition_set::PartitionSet,
 };
 
 use super::{Query, items::Items};
-use crate::request::{Answer, Failure, QueryStep, Request};
+use crate::request::{Answer, QueryStep, Request};
 
 /// Steps of one scan that are in flight at once. This bounds the memory of replies in a large cluster.
 const IN_FLIGHT_MAX: usize = 64;

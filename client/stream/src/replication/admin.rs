@@ -31,7 +31,6 @@ pub const GRACE: Duration = Duration::from_secs(3600);
 ///
 /// # Errors
 /// If it is invalid.
-#[doc(hidden)]
 pub fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !(1..=NAME_MAX as usize).contains(&name.len()) || !name.chars().all(is_allowed) {

@@ -104,19 +104,16 @@ pub(super) fn asks_for_copy(position: &Position) -> bool {
 
 impl Link {
     /// Whether its source is a MySQL server. It then has neither a `mode` nor a `position` of its own.
-    #[doc(hidden)]
     pub fn is_from_mysql(&self) -> bool {
         self.is_from_mysql
     }
 
     /// The name of its kind for users.
-    #[doc(hidden)]
     pub fn kind(&self) -> &'static str {
         if self.is_from_mysql { MYSQL } else { self.mode.name() }
     }
 
     /// Whether its first copy is complete.
-    #[doc(hidden)]
     pub fn has_copied(&self) -> bool {
         self.position.is_some() || self.is_from_mysql && self.source_time.0 > 0
     }
@@ -191,7 +188,6 @@ pub(super) async fn insert(host: &impl Host, name: &str, mode: Mode) -> Result<(
 ///
 /// # Errors
 /// If the name is taken.
-#[doc(hidden)]
 pub async fn insert_mysql(host: &impl Host, name: &str) -> Result<(), Error> {
     insert_kind(host, name, MYSQL).await
 }
@@ -261,7 +257,6 @@ pub async fn set_error(host: &impl Host, name: &str, error: &str) -> Result<(), 
 ///
 /// # Errors
 /// `ConditionFalse` if it is paused, or was changed meanwhile.
-#[doc(hidden)]
 pub async fn claim(host: &impl Host, name: &str) -> Result<Link, Error> {
     Ok(Progress::claim(host, name).await?.link)
 }

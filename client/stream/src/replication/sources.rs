@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use twofold_cluster_client::tables::SOURCES_TABLE;
+use twofold_cluster_client::tables::SOURCES_TABLE;
 use twofold_proto::{
     error::{Error, ErrorCode},
     operation::OperationKind,
@@ -41,7 +41,6 @@ pub async fn list(host: &impl Host) -> Result<BTreeMap<String, Vec<u8>>, Error> 
 ///
 /// # Errors
 /// Also if the cluster stays unavailable.
-#[doc(hidden)]
 pub async fn check(host: &impl Host, name: &str, settings: &[u8]) -> Result<(), Error> {
     match list(host).await?.get(name) {
         Some(stored) if stored == settings => Ok(()),

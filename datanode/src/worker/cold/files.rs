@@ -91,7 +91,7 @@ impl Files {
         }
     }
 
-    pub fn note_damage(&mut self, number: u32) {
+    pub(crate) fn note_damage(&mut self, number: u32) {
         self.all.entry(number).and_modify(|file| file.is_damaged = true);
         self.close(number);
     }
@@ -111,20 +111,20 @@ impl Files {
         self.in_flight.iter().filter(move |(of, ..)| *of == stream).map(|(.., block)| block)
     }
 
-    pub fn takes_rows(&self, stream: Stream, now: Time) -> bool {
+    pub(crate) fn takes_rows(&self, stream: Stream, now: Time) -> bool {
         self.is_working(now) && self.blocks_of(stream).count() < BLOCKS_IN_FLIGHT
     }
 
-    pub fn is_writing(&self, stream: Stream) -> bool {
+    pub(crate) fn is_writing(&self, stream: Stream) -> bool {
         self.blocks_of(stream).next().is_some()
     }
 
-    pub fn is_being_written(&self, number: u32) -> bool {
+    pub(crate) fn is_being_written(&self, number: u32) -> bool {
         self.in_flight.iter().any(|(_, file, _)| *file == number)
     }
 
     /// The memory of the cached rows that are on their way to disk.
-    pub fn spilling_bytes(&self) -> u64 {
+    pub(crate) fn spilling_bytes(&self) -> u64 {
         self.blocks_of(Stream::Spill)
             .chain([&self.outputs[Stream::Spill as usize].block])
             .map(|block| block.memory)
@@ -132,7 +132,7 @@ impl Files {
     }
 
     /// When the first row was added to the block being filled.
-    pub fn waiting_since(&self, stream: Stream) -> Option<Time> {
+    pub(crate) fn waiting_since(&self, stream: Stream) -> Option<Time> {
         let block = &self.outputs[stream as usize].block;
         (!block.rows.is_empty()).then_some(block.since)
     }

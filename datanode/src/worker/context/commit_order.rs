@@ -10,7 +10,6 @@ use twofold_proto::{
 use super::{Action, Context};
 
 /// The newest epoch in which any worker of a node has sent a frame. The process that runs the workers provides it.
-#[doc(hidden)]
 pub trait NodeEpoch: Debug + Send + Sync {
     /// At least the epoch of every call of [`NodeEpoch::raise`] that has returned, on any thread.
     fn get(&self) -> Epoch;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    evaluate::CurrentRow,
     format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
     links::LinkId,
@@ -14,7 +15,6 @@ use twofold_proto::{
     topology::CopyState,
     unique::entry_changes,
 };
-use twofold_storage::evaluate::CurrentRow;
 
 use super::CoordinatorState;
 use crate::{

@@ -18,9 +18,10 @@ use twofold_proto::{
     key::distribution_hash,
     message::Image,
     metadata_lock::Binding,
-    operation::{LockMode, Operation, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef},
+    operation::{LockMode, Operation, OperationKind, OperationRef},
     placement::KeyHash,
     range_lock::LockedRange,
+    result::{ResultCode, ResultHead, ResultRef},
     row::RowRef,
     schema::{Index, Schema},
     wire::{Malformed, Reader, Writer, put_block_with},
@@ -89,7 +90,7 @@ const IS_WRITTEN: u8 = 1 << 2;
 
 impl Found {
     /// Whether the coordinator has to write rows, or to search on.
-    pub fn leaves_work(&self) -> bool {
+    pub(crate) fn leaves_work(&self) -> bool {
         self.next.is_some() || !(self.is_written || self.keys.is_empty())
     }
 

@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    evaluate::CurrentRow,
     filter::Condition,
     ids::PartitionId,
     index::{EntryRange, encode_entry, truncation},
@@ -10,7 +11,6 @@ use twofold_proto::{
     schema::{Index, Schema},
 };
 use twofold_storage::{
-    evaluate::CurrentRow,
     lock::{LockKey, Mode},
     range_lock::Rows,
 };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 use twofold_proto::{
     change::{Notes, RowChange},
+    evaluate::CurrentRow,
     ids::{Endpoint, IndexId, PartitionId, TableId, TransactionId, Version},
     limits::PARTITIONS,
     links::LinkId,
@@ -17,7 +18,6 @@ use twofold_proto::{
     wire::Reader,
 };
 use twofold_storage::{
-    evaluate::CurrentRow,
     lock::{LOCK_BYTES, LockId, LockTable, Mode},
     range_lock::RangeId,
 };

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    evaluate::{CurrentRow, append_scanned},
     ids::{PartitionId, TableId, TransactionId},
     index::{EntryRange, encode_entry},
     key::distribution_hash,
@@ -11,14 +12,14 @@ use twofold_proto::{
     links::LinkId,
     locking_scan::{Candidate, Claim, Contended, LockingProgram},
     message::{Image, TABLE_LOCK_TIMESTAMP},
-    operation::{BodyRef, OperationKind, Projection, Refusal, ResultCode},
+    operation::{BodyRef, OperationKind, Projection},
     partition_set::PartitionSet,
+    result::{Refusal, ResultCode},
     row::RowRef,
     schema::{Index, Schema},
     wire::{Reader, Writer, put_block_with},
 };
 use twofold_storage::{
-    evaluate::{CurrentRow, append_scanned},
     fragment::row_tag,
     lock::{LockKey, Mode},
     range_lock::{RangeLock, Rows},

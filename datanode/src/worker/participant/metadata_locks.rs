@@ -8,8 +8,9 @@ use twofold_proto::{
     ids::{Epoch, TableId},
     message::WhenLocked,
     metadata_lock::{Barred, Binding, Intent, MetadataRequest},
-    operation::{OperationKind, OperationRef, ResultCode},
+    operation::{OperationKind, OperationRef},
     range_lock::LockedRange,
+    result::ResultCode,
     schema::Schema,
 };
 use twofold_storage::lock::{Mode, Woken};

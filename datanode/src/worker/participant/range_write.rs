@@ -5,24 +5,24 @@
 
 use twofold_proto::{
     error::Error,
-    evaluate::holds_with,
+    evaluate::{CurrentRow, holds_with},
     filter::Filter,
     ids::{PartitionId, TransactionId},
     index::EntryRange,
     key::distribution_hash,
     limits::TRANSACTION_BYTES_MAX,
     metadata_lock::{Binding, Intent},
-    operation::{BodyRef, LockMode, Operation, OperationRef, ResultRef},
+    operation::{BodyRef, LockMode, Operation, OperationRef},
     partition_set::PartitionSet,
     placement::KeyHash,
     range_lock::LockedRange,
     range_write::{RangeResult, RangeWrite},
+    result::ResultRef,
     schema::{Index, Schema},
     wire::{Reader, Writer, put_block_with},
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::CurrentRow,
     fragment::row_tag,
     lock::{LockKey, Mode},
     store::Place,

@@ -5,17 +5,18 @@ use std::{cell::Cell, collections::BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    evaluate::CurrentRow,
     ids::{PartitionId, TableId, TransactionId},
     message::{Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
     metadata_lock::Binding,
-    operation::{LockMode, OperationRef, ResultCode},
+    operation::{LockMode, OperationRef},
     range_lock::{LockedRange, Release},
+    result::ResultCode,
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
 };
 use twofold_storage::{
-    evaluate::CurrentRow,
     lock::{LockId, LockKey},
     range_lock::{RangeId, Rows},
     store::Place,

@@ -5,9 +5,10 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::PartitionId,
     metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef, ResultCode},
+    operation::{OperationKind, OperationRef},
     range_lock::Release,
     replication::Role,
+    result::ResultCode,
     schema::Schema,
 };
 use twofold_storage::{

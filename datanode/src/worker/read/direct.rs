@@ -21,7 +21,6 @@ const KEYS_BYTES_MAX: u64 = 128 << 10;
 impl Worker {
     /// Answers a read between two steps, or declines it. `now` must be sampled while no other thread can use the worker, because it
     /// proves the lease. This does not use the worker's links.
-    #[doc(hidden)]
     pub fn try_read(&mut self, now: Time, read: &DirectRead<'_>, reply: &mut Vec<u8>) -> Attempt {
         let Some(client) = self.cx.peers.link_of(read.session) else { return Attempt::Declined };
         // The read may have overtaken the messages that announce the client's view and catalog.

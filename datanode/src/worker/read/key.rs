@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     error::Error,
+    evaluate::{CurrentRow, evaluate},
     links::LinkId,
     message::Kind,
     metadata_lock::Binding,
@@ -12,7 +13,7 @@ use twofold_proto::{
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::{CurrentRow, append_columns, append_whole_row, evaluate},
+    evaluate::{append_columns, append_whole_row},
     fragment::row_tag,
     lock::LockKey,
     store::Place,

@@ -7,7 +7,7 @@ use twofold_proto::{
     links::LinkId,
     locking_scan::LockingProgram,
     message::{Kind, RangeConf, RangeReq, ScanConf, ScanReq},
-    operation::Refusal,
+    result::Refusal,
     schema::Schema,
     wire::{Malformed, Writer},
 };

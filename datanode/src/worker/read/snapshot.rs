@@ -7,6 +7,7 @@ use std::{
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    evaluate::CurrentRow,
     format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
     links::LinkId,
@@ -22,7 +23,6 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 use twofold_storage::{
-    evaluate::CurrentRow,
     fragment::row_tag,
     store::Store,
     versions::{AsOf, PinId},

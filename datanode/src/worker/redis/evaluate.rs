@@ -7,6 +7,7 @@ use std::{
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    evaluate::Action,
     ids::Epoch,
     placement::KeyHash,
     reply::LONG_RESULTS_BYTES_MAX,
@@ -26,7 +27,6 @@ use twofold_redis::{
     },
 };
 use twofold_storage::{
-    evaluate::Action,
     fragment::row_tag,
     lock::{LockId, LockKey, LockTable},
     store::{Place, Store},

@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 use twofold_proto::{
     change::Notes,
     error::{Error, ErrorCode},
+    evaluate::Action,
     message::Image,
     operation::OperationRef,
     row::RowRef,
@@ -13,7 +14,6 @@ use twofold_proto::{
 };
 use twofold_redis::{layout, operation::Task, value::head::KeyHead};
 use twofold_storage::{
-    evaluate::Action,
     fragment::row_tag,
     lock::{LockId, LockKey, Mode},
     range_lock::RangeId,

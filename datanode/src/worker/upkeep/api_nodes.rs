@@ -59,7 +59,6 @@ impl Worker {
     }
 
     /// Notes that a management node has lost its connection to the session that sends an API node's heartbeats.
-    #[doc(hidden)]
     pub fn note_exit_notice(&mut self, now: Time, session: Incarnation) {
         if let Some(node) = self.api_nodes.all.get_mut(&session) {
             node.reported = Some(now);

@@ -10,6 +10,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 use twofold_proto::{
     change::{Notes, RowChange},
+    evaluate::{Action as Change, CurrentRow, evaluate_with},
     ids::{Epoch, Incarnation, TableSet, TransactionId},
     limits::LINK_BYTES_MAX,
     links::LinkId,
@@ -22,11 +23,7 @@ use twofold_proto::{
     wire::{Reader, Writer},
 };
 use twofold_redis::operation::is_command;
-use twofold_storage::{
-    evaluate::{Action as Change, CurrentRow, evaluate_with},
-    lock::LockKey,
-    store::Place,
-};
+use twofold_storage::{lock::LockKey, store::Place};
 
 use super::{former_key::former_key, memory::may_grow, plan::WritePlan};
 use crate::worker::{

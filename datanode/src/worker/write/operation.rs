@@ -16,14 +16,15 @@ use twofold_proto::{
     change::{Notes, RowChange},
     copies::copy_changes,
     error::{Error, ErrorCode},
+    evaluate::{Action, CurrentRow, evaluate_verbatim, evaluate_with},
     ids::PartitionId,
     limits::{LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::{Image, LockOptions},
     metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef, Refusal},
+    operation::{OperationKind, OperationRef},
     range_write::is_range_write,
     replication::Role,
-    result::ResultCode,
+    result::{Refusal, ResultCode},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -32,7 +33,6 @@ use twofold_proto::{
 };
 use twofold_redis::operation::is_command;
 use twofold_storage::{
-    evaluate::{Action, CurrentRow, evaluate_verbatim, evaluate_with},
     fragment::row_tag,
     lock::{LockId, LockKey, Mode},
     range_lock::RangeId,

@@ -43,7 +43,7 @@ impl<'c> Call<'c> {
         matches!(self.values[index], Datum::Binary(_))
     }
 
-    pub fn has_binary(&self) -> bool {
+    pub(crate) fn has_binary(&self) -> bool {
         self.values.iter().any(|value| matches!(value, Datum::Binary(_)))
     }
 
@@ -52,7 +52,7 @@ impl<'c> Call<'c> {
     }
 
     /// An optional count.
-    pub fn count_or(&self, index: usize, default: i64) -> Result<i64, SqlError> {
+    pub(crate) fn count_or(&self, index: usize, default: i64) -> Result<i64, SqlError> {
         self.values.get(index).map_or(Ok(default), |value| to_count(value, self.context))
     }
 
@@ -66,7 +66,7 @@ impl<'c> Call<'c> {
     }
 
     /// NULL with a warning, or the error where warnings are errors.
-    pub fn null_with(&self, code: Code, text: impl Into<String>) -> Result<Datum, SqlError> {
+    pub(crate) fn null_with(&self, code: Code, text: impl Into<String>) -> Result<Datum, SqlError> {
         self.context.warn(code, text).map(|()| Datum::Null)
     }
 
@@ -77,7 +77,7 @@ impl<'c> Call<'c> {
     }
 
     /// [`Call::incorrect`] as a warning.
-    pub fn null_for_incorrect(&self, kind: &str) -> Result<Datum, SqlError> {
+    pub(crate) fn null_for_incorrect(&self, kind: &str) -> Result<Datum, SqlError> {
         let error = self.incorrect(kind);
         self.null_with(error.code, error.text)
     }

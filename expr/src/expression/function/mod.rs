@@ -3,7 +3,6 @@
 mod calendar;
 mod call;
 mod choice;
-#[doc(hidden)]
 pub mod cipher;
 mod clock;
 mod definition;
@@ -27,7 +26,6 @@ pub use self::{
     table::Function,
     zone::Repeated,
 };
-pub use super::string::unhex;
 use super::{Context, evaluate::alternative, tree::Expr};
 use crate::{error::SqlError, types::SqlType, value::Datum};
 use definition::{Nulls, Returns};
@@ -57,12 +55,6 @@ impl Function {
             && (count - definition.least).is_multiple_of(definition.cycle)
     }
 
-    /// Whether it computes with numbers.
-    pub fn is_of_numbers(self) -> bool {
-        use Function::*;
-        matches!(self, Abs | Ceiling | Floor | Round | Truncate | Sign)
-    }
-
     /// Whether it compares its arguments with each other.
     pub fn compares(self) -> bool {
         self.definition().compares
@@ -90,8 +82,7 @@ impl Function {
     }
 
     /// The type of its value, by the types of its arguments.
-    #[doc(hidden)]
-    pub fn result_type(self, types: &[SqlType], arguments: &[Expr]) -> SqlType {
+    pub(crate) fn result_type(self, types: &[SqlType], arguments: &[Expr]) -> SqlType {
         let call = Typed { function: self, types, arguments };
         match self.definition().returns {
             _ if types.len() < self.arguments().0 => SqlType::Null,

@@ -1,7 +1,7 @@
 //! The text and binary forms of UUIDs.
 
-use super::{Call, call::hex_digits, unhex};
-use crate::{error::SqlError, value::Datum};
+use super::{Call, call::hex_digits};
+use crate::{error::SqlError, expression::string::unhex, value::Datum};
 
 /// Reads 32 digits, or the form with hyphens, with or without braces.
 fn parse(text: &str) -> Option<[u8; 16]> {

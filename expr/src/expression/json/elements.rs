@@ -39,7 +39,6 @@ const BYTES_MAX: usize = 128 << 10;
 
 impl Expr {
     /// `CAST(document AS element ARRAY)`, or the function [`WANTED_ELEMENTS`].
-    #[doc(hidden)]
     pub fn elements(function: &'static NamedFunction, document: Expr, element: SqlType) -> Expr {
         let element = Expr::Constant(element.to_string().as_str().into(), SqlType::Varchar(64));
         function.call(vec![document, element])

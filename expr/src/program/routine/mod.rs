@@ -24,7 +24,7 @@ pub use self::{
 use crate::{expression::tree::Expr, types::SqlType, value::Datum};
 
 /// The length of an encoded routine.
-pub const ROUTINE_BYTES_MAX: usize = 128 << 10;
+pub(crate) const ROUTINE_BYTES_MAX: usize = 128 << 10;
 /// The length of all strings in the variables of a [`Call`].
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 

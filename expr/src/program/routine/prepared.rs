@@ -16,12 +16,13 @@ use twofold_proto::{
 use super::{Assignments, Call, Digest, Instruction, Procedure, Routine, RowStatement};
 use crate::{
     decimal::SCALE_MAX,
+    declared::Declared,
     expression::tree::Expr,
     program::{
         check::require,
         cost::{Linear, Meter, UNIT, is_valid},
     },
-    types::{Declared, SqlType},
+    types::SqlType,
 };
 
 /// The encoded size of the routines that a worker keeps, and their number.

@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 use twofold_proto::{
     error::{Error, ErrorCode},
     metadata_lock::{Binding, MetadataRequest},
-    operation::{ResultCode, ResultHead},
+    result::{ResultCode, ResultHead},
     routine::RoutineResult,
     schema::{Column, ColumnType, Schema, Table},
 };

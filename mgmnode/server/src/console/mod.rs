@@ -26,8 +26,8 @@ use twofold_grpc::{
     management::{ShowRequest, management_server::Management},
     show,
 };
-use twofold_mgmnode::status::{NodeKind, web_addresses};
-use twofold_proto::config::ClusterConfig;
+use twofold_mgmnode::status::web_addresses;
+use twofold_proto::config::{ClusterConfig, NodeKind};
 use twofold_runtime::{
     Credentials,
     http::{

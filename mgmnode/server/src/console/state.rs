@@ -18,12 +18,9 @@ use twofold_grpc::{
     management::{Condition, ShowRequest, ShowResponse, management_server::Management},
     show,
 };
-use twofold_mgmnode::{
-    events::Entry,
-    status::{NodeKind, web_addresses},
-};
+use twofold_mgmnode::{events::Entry, status::web_addresses};
 use twofold_proto::{
-    config::{Address, ClusterConfig},
+    config::{Address, ClusterConfig, NodeKind},
     ids::NodeId,
 };
 use twofold_runtime::{

@@ -279,7 +279,7 @@ impl Driver {
     }
 
     /// Starts a data node that has on disk what this life of it had, up to an epoch.
-    pub fn data_node_with(&mut self, life: Life, former: u64, epoch: Epoch) -> usize {
+    pub(crate) fn data_node_with(&mut self, life: Life, former: u64, epoch: Epoch) -> usize {
         let process = self.data_node(life, [1]);
         let restorable = Restorable { life: Incarnation(former), complete: epoch, ..Restorable::default() };
         self.probe_mut(process).report.as_mut().expect("it reports").restorable = Some(restorable);
@@ -291,14 +291,14 @@ impl Driver {
         self.processes.get_mut(&process).unwrap().links().limit_version(supported);
     }
 
-    pub fn probe_ref(&self, process: usize) -> &Probe {
+    pub(crate) fn probe_ref(&self, process: usize) -> &Probe {
         match &self.processes[&process] {
             Process::Probe(probe) => probe,
             Process::Management(_) => panic!("{process} is a management node"),
         }
     }
 
-    pub fn probe_mut(&mut self, process: usize) -> &mut Probe {
+    pub(crate) fn probe_mut(&mut self, process: usize) -> &mut Probe {
         match self.processes.get_mut(&process) {
             Some(Process::Probe(probe)) => probe,
             _ => panic!("{process} is no probe"),
@@ -418,7 +418,7 @@ impl Driver {
     }
 
     /// A process begins anew with all management nodes; what was on the way is lost.
-    pub fn forget_links(&mut self, process: usize) {
+    pub(crate) fn forget_links(&mut self, process: usize) {
         for link in self.probe_ref(process).links.ids().collect::<Vec<_>>() {
             if let Some(other) = self.peers.remove(&(process, link)) {
                 self.break_end(other);

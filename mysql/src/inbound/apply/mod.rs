@@ -18,10 +18,10 @@ use tokio::{
 use twofold_binlog::{
     Header,
     position::Position,
-    read::{Follower, Local, Step, Upstream},
+    read::{Follower, Local, Scope, Step, Upstream},
     table::literal,
 };
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::placement::KeyHash;
 use twofold_stream::{
     host,
@@ -34,7 +34,7 @@ use twofold_stream::{
 
 use self::{checks::Checks, stale::Recopy};
 use super::{
-    Console, Scope, Session, WRITER_SETTINGS, accounts, inventory,
+    Console, Session, WRITER_SETTINGS, accounts, inventory,
     link::{Hold, State, TABLE, superseded},
     marks::{self, Mark, Marks},
     source::{HEARTBEAT, Settings, Source},

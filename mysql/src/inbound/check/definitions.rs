@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_binlog::object::Kind;
+use twofold_cluster_client::tables::Tables;
 use twofold_proto::schema::Schema;
-use twofold_sql::{parse::text::quoted, runner::Tables};
+use twofold_sql::parse::text::quoted;
 
 use super::{Findings, Level, Subject};
 use crate::{

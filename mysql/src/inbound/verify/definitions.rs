@@ -9,8 +9,9 @@ use std::{
 };
 
 use twofold_binlog::object::{Kind, Object};
-use twofold_client::handle::Handle;
-use twofold_sql::{bind::TableName, collator};
+use twofold_client_driver::handle::Handle;
+use twofold_expr::collator;
+use twofold_sql::bind::TableName;
 
 use super::{Verified, Writer};
 use crate::{

@@ -6,12 +6,13 @@ mod snapshots;
 
 use std::collections::BTreeSet;
 
+use twofold_binlog::read::Scope;
 use twofold_stream::host;
 
 pub use self::rows::NAMED_ROWS_MAX;
 use self::snapshots::Opened;
 use super::{
-    Console, Scope, inventory, link,
+    Console, inventory, link,
     source::{Settings, Source},
     way_back,
 };

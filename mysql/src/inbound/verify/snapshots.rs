@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use twofold_binlog::table::literal;
+use twofold_binlog::{read::Scope, table::literal};
 use twofold_stream::replication::link as links;
 
 use crate::{
     Error, Result,
     inbound::{
-        Console, Scope, Session,
+        Console, Session,
         channels::{Channel, LogPlace, WAY_BACK, log_place},
         link::{self, Hold},
         marks::Marks,

@@ -16,7 +16,7 @@ use twofold_binlog::{
         definitions::{Before, TableChange, has_foreign_keys, of_database, parents},
     },
 };
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::{CatalogTable, Purpose},
     catalog_delta::{CatalogDelta, TableEntry},

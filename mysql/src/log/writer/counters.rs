@@ -9,7 +9,7 @@ use std::{
 };
 
 use twofold_binlog::write::{Audience, definitions::alter_table};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     change::RowChange,
     ids::{Epoch, TableId},

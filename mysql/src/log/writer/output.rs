@@ -6,7 +6,7 @@ use std::{
 };
 
 use twofold_binlog::write::{Audience, Events, Statement};
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
 use twofold_proto::{ids::Epoch, operation::Operation};
 use twofold_stream::{Position, host};
 

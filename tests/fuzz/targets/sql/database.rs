@@ -8,24 +8,26 @@ use std::{
     task::{self, Poll, Waker},
 };
 
-use twofold_apinode::sql::{
+use twofold_expr::{
+    budget::Kept,
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    value::Datum,
+};
+use twofold_proto::{schema::Schema, sql_view::SqlView};
+use twofold_sql::{
     bind::{
         tree::{Setting, Statement},
         *,
     },
-    budget::Kept,
-    error::SqlError,
     exec::{Execution, Halt, Pending, ResultWriter, statement::execute},
-    expression::{Context, tree::Expr},
     parse::{Parsed, parse, template::Template, template_cache::TemplateCache, text},
     session::{Identity, PACKET_MAX, Session},
-    value::Datum,
     wire::{
         packet::Packets,
         result::{self, ResultColumn},
     },
 };
-use twofold_proto::{schema::Schema, sql_view::SqlView};
 
 use crate::tables::Tables;
 

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use twofold_apinode::sql::{
+use twofold_proto::{
+    catalog::TableDef,
+    ids::{IndexId, TableId},
+    schema::Schema,
+};
+use twofold_sql::{
     bind::{Define, ProgramDefinition, TableName, constraint::Scope, create_statement, settle_default},
     information::column_rows,
     parse::text::quoted,
     program::Program,
     session::Session,
-};
-use twofold_proto::{
-    catalog::TableDef,
-    ids::{IndexId, TableId},
-    schema::Schema,
 };
 
 use crate::database::{Database, Result};

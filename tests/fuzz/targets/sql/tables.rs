@@ -3,31 +3,31 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use twofold_apinode::{
-    query::Query,
-    request::{Failure, Results},
-    sql::{
-        budget::KeptRows,
-        error::{SqlError, codes},
-        exec::{
-            ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
-            backend::Backend,
-        },
-        expression::{Context, tree::Expr},
-        plan::statistics::TableStatistics,
-        system::table::SystemTable,
-    },
+use twofold_cluster_client::{query::Query, request::Results};
+use twofold_expr::{
+    budget::KeptRows,
+    error::{SqlError, codes},
+    expression::{Context, tree::Expr},
+    program::{Limits, NoPartners, Prepared, Runner, tree::Program},
 };
-use twofold_expr::program::{Limits, NoPartners, Prepared, Runner, tree::Program};
 use twofold_proto::{
+    evaluate::{CurrentRow, append_scanned},
+    failure::Failure,
     ids::{TableId, Version},
-    operation::{BodyRef, Operation, OperationKind, OperationRef, ResultCode, ResultHead},
+    operation::{BodyRef, Operation, OperationKind, OperationRef},
+    result::{ResultCode, ResultHead},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
     wire::Reader,
 };
-use twofold_storage::evaluate::{CurrentRow, append_scanned};
+use twofold_sql::{
+    exec::{
+        ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction, backend::Backend,
+    },
+    plan::statistics::TableStatistics,
+    system::table::SystemTable,
+};
 
 /// Rows per table. Joins and correlated subqueries multiply it.
 const ROWS_MAX: usize = 3;

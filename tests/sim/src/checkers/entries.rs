@@ -90,10 +90,11 @@ fn is_certain(write: &Operation) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use twofold_cluster_client::request::Isolation;
     use twofold_proto::ids::{Epoch, Incarnation, TableId};
 
     use super::*;
-    use crate::history::{Isolation, Outcome};
+    use crate::history::Outcome;
 
     fn key(row: u64) -> Key {
         Key { table: TableId(1), row }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::{
     ids::{Epoch, Incarnation, TableId, TransactionId, Version},
     random::Random,
@@ -10,8 +11,7 @@ use twofold_proto::{
 };
 
 use crate::history::{
-    Action, Condition, FinalContent, FinalRow, FinalRows, Handle, History, Isolation, Key, Operation,
-    Outcome, Value,
+    Action, Condition, FinalContent, FinalRow, FinalRows, Handle, History, Key, Operation, Outcome, Value,
 };
 
 /// The workload.

@@ -6,8 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twofold_cluster_client::request::Isolation;
+
 use super::Violation;
-use crate::history::{Action, History, Isolation, Key, Outcome, Seen, Transaction, Value};
+use crate::history::{Action, History, Key, Outcome, Seen, Transaction, Value};
 
 /// An append: by which transaction (its place in the history), and as which of its appends to the key.
 #[derive(Clone, Copy, Debug)]

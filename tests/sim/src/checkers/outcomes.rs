@@ -28,13 +28,13 @@ pub fn check(history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use twofold_cluster_client::request::Isolation;
     use twofold_proto::{
         ids::{Incarnation, TransactionId},
         time::Time,
     };
 
     use super::*;
-    use crate::history::Isolation;
 
     fn history(answers: &[Option<Outcome>]) -> History {
         let mut history = History::default();

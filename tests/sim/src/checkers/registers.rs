@@ -21,10 +21,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::time::Time;
 
 use super::{Verdict, Violation};
-use crate::history::{Action, Condition, History, Isolation, Key, Operation, Transaction, Value};
+use crate::history::{Action, Condition, History, Key, Operation, Transaction, Value};
 
 /// The anomaly's name when the search gave up: the workload put too much on one key at once.
 pub const UNDECIDED: &str = "undecided";

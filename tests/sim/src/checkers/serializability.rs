@@ -22,6 +22,7 @@
 
 use std::collections::BTreeMap;
 
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::time::Time;
 
 use super::{
@@ -29,7 +30,7 @@ use super::{
     graph::{Dependency, Edge, Filter, Graph, Path},
     lists::{self, Lists},
 };
-use crate::history::{History, Isolation, Key, Value};
+use crate::history::{History, Key, Value};
 
 /// What is expected of a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,7 +2,8 @@
 
 use std::{ops::Range, rc::Rc};
 
-use twofold_apinode::{redis::Engine, request::Request};
+use twofold_apinode::redis::Engine;
+use twofold_cluster_client::request::Request;
 use twofold_proto::{error::ErrorCode, eviction::EVICT_LRU, message::CatalogChange, schema::Table};
 use twofold_redis::{
     layout,

@@ -10,10 +10,8 @@ use std::{
     task::Poll,
 };
 
-use twofold_apinode::{
-    redis::{Cluster, Pending},
-    request::{Answer, CatalogVersion, End, Request},
-};
+use twofold_apinode::redis::{Cluster, Pending};
+use twofold_cluster_client::request::{Answer, CatalogVersion, End, Request};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,

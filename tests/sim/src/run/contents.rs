@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use twofold_apinode::request::{Answer, Inspected, Options, Request};
+use twofold_cluster_client::request::{Answer, Inspected, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
     copies::copies_table,
@@ -12,8 +12,9 @@ use twofold_proto::{
     key::{decode_key, distribution_hash},
     large::parts_table,
     message::Subject,
-    operation::{LockMode, ResultCode, ResultRef, ReturnedRow},
+    operation::LockMode,
     placement::{Groups, PartitionMap},
+    result::{ResultCode, ResultRef, ReturnedRow},
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
     time::Duration,

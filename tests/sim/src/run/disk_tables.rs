@@ -1,10 +1,11 @@
 //! Converts tables to disk tables, and checks row files once the workloads are judged.
 
-use twofold_apinode::request::{Answer, Failure, Options, Request};
+use twofold_cluster_client::request::{Answer, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
     catalog::TableDef,
     error::ErrorCode,
+    failure::Failure,
     format::ClusterVersion,
     message::CatalogChange,
     operation::{LockMode, Operation},

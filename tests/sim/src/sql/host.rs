@@ -11,39 +11,37 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     query::{Query, StepLimits},
-    request::{
-        Answer, Begin, CatalogVersion, Dependency, Durability, End, Failure, Policy, Request, Results,
-    },
-    sql::{
-        account::Account,
-        auto_increment::IdCache,
-        budget::Allowance,
-        error::SqlError,
-        exec::{IndexScan, Pending, Replies, TempFile},
-        expression::function,
-        plan::statistics::TableStatistics,
-        runner::{
-            Accounts, Admission, Cluster, Guard, Name, Node, NodeStatus, Quota, Scheduler, Severity, Sizes,
-            Tables, Ticket, accounts::user::User, counters::CounterKey,
-        },
-        session::Identity,
-        value::Datum,
-    },
+    request::{Answer, Begin, CatalogVersion, Dependency, End, Policy, Request, Results},
+    tables::Tables,
 };
 use twofold_datanode::mutation::Mutation;
-use twofold_expr::program::tree::Program;
+use twofold_expr::{
+    budget::Allowance, error::SqlError, expression::function, program::tree::Program, value::Datum,
+};
 use twofold_proto::{
+    Durability,
     config::ClusterConfig,
     error::Error,
+    failure::Failure,
     format::ClusterVersion,
     ids::{Epoch, NodeId, TableId, ViewNumber},
-    message::Catalog,
-    message::{CatalogChange, Outcome, Status, TransactionState},
+    message::{Catalog, CatalogChange, Outcome, Status, TransactionState},
     random::Random,
     sql_profile::{SqlProfile, SqlSettings},
     time::{ClusterTime, Duration, Time},
+};
+use twofold_sql::{
+    account::Account,
+    auto_increment::IdCache,
+    exec::{IndexScan, Pending, Replies, TempFile},
+    plan::statistics::TableStatistics,
+    runner::{
+        Accounts, Admission, Cluster, Guard, Name, Node, NodeStatus, Quota, Scheduler, Severity, Sizes,
+        Ticket, accounts::user::User, counters::CounterKey,
+    },
+    session::Identity,
 };
 
 use super::{
@@ -524,7 +522,7 @@ impl Node for Port {
     fn transaction_clients<'a>(
         &'a self,
         _: &'a twofold_proto::config::ClusterConfig,
-    ) -> Pending<'a, twofold_apinode::sql::system::lock_waits::Clients> {
+    ) -> Pending<'a, twofold_sql::system::lock_waits::Clients> {
         unreachable!("the workloads read no system tables")
     }
 

@@ -31,12 +31,10 @@ use std::{
 };
 
 pub(crate) use host::TOKENS;
-use twofold_apinode::{
-    request::{Answer, CatalogVersion, Dependency},
-    sql::exec::Pending,
-};
+use twofold_cluster_client::request::{Answer, CatalogVersion, Dependency};
 use twofold_datanode::mutation::Mutation;
 use twofold_proto::{random::Random, time::Duration};
+use twofold_sql::exec::Pending;
 
 use self::{
     node::ApiNode,

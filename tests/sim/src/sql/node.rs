@@ -11,19 +11,16 @@ use std::{
     task::{Context, Wake, Waker},
 };
 
-use twofold_apinode::{
-    request::{Answer, Dependency},
-    sql::{
-        budget::STATEMENT_MIN,
-        error::SqlError,
-        exec::{Pending, Progress},
-        runner::{Executed, NodeSettings, Presence, Runner, Thread},
-    },
-};
+use twofold_cluster_client::request::{Answer, Dependency};
+use twofold_expr::{budget::STATEMENT_MIN, error::SqlError};
 use twofold_proto::{
     ids::Incarnation,
     random::Random,
     time::{Duration, Time},
+};
+use twofold_sql::{
+    exec::{Pending, Progress},
+    runner::{Executed, NodeSettings, Presence, Runner, Thread},
 };
 
 use super::{Shared, TOKENS, host::Port, session::Session};

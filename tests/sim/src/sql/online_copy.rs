@@ -6,10 +6,9 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use twofold_apinode::{
-    request::Durability,
-    sql::{error::codes, exec::Pending, runner::Cluster},
-};
+use twofold_expr::error::codes;
+use twofold_proto::Durability;
+use twofold_sql::{exec::Pending, runner::Cluster};
 
 use super::{
     Flaw, Outcome, Work,

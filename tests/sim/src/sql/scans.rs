@@ -2,13 +2,14 @@
 
 use std::{collections::VecDeque, rc::Rc};
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     query::{Query, StepLimits, Streams},
-    request::{Failure, Request, Results, Scope},
-    sql::{
-        exec::{IndexScan, Pending, Replies},
-        runner::{Cluster, Name},
-    },
+    request::{Request, Results, Scope},
+};
+use twofold_proto::failure::Failure;
+use twofold_sql::{
+    exec::{IndexScan, Pending, Replies},
+    runner::{Cluster, Name},
 };
 
 use super::host::Port;

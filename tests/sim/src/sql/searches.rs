@@ -3,10 +3,7 @@
 
 use std::{future::poll_fn, pin::pin};
 
-use twofold_apinode::{
-    request::Request,
-    sql::{exec::Pending, runner::Cluster},
-};
+use twofold_cluster_client::request::Request;
 use twofold_proto::{
     catalog::{IndexDef, IndexMethod, TableDef},
     ids::IndexId,
@@ -16,6 +13,7 @@ use twofold_proto::{
     schema::Index,
     search::{Method, centroids::Centroids, vector::Metric},
 };
+use twofold_sql::{exec::Pending, runner::Cluster};
 
 use super::{
     Outcome, Work,

@@ -2,17 +2,19 @@
 
 use std::rc::Rc;
 
-use twofold_apinode::sql::{
+use twofold_datanode::mutation::Mutation;
+use twofold_expr::{
     error::{SqlError, codes},
-    runner::{self, Cluster, Runner, Scheduler, Stop},
-    session::OWN_DATABASE,
     value::Datum,
 };
-use twofold_datanode::mutation::Mutation;
 use twofold_proto::{
     error::{ErrorClass, ErrorCode},
     random::Random,
     time::Duration,
+};
+use twofold_sql::{
+    runner::{self, Cluster, Runner, Scheduler, Stop},
+    session::OWN_DATABASE,
 };
 
 use super::{Flaw, Outcome, Work, host::Port, node::Connection};

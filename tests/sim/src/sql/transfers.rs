@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-use twofold_apinode::sql::{exec::Pending, runner::Cluster};
 use twofold_proto::format::ClusterVersion;
+use twofold_sql::{exec::Pending, runner::Cluster};
 
 use super::{
     Outcome, Work, reports,

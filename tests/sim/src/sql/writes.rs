@@ -6,8 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use twofold_apinode::request::Durability;
-use twofold_proto::ids::Epoch;
+use twofold_proto::{Durability, ids::Epoch};
 
 use super::{
     Outcome,

@@ -18,7 +18,7 @@ use std::{
 };
 
 pub(crate) use port::TOKENS;
-use twofold_apinode::request::Answer;
+use twofold_cluster_client::request::Answer;
 use twofold_proto::{
     config::DEFAULT_CHANGE_RETENTION,
     error::{Error, ErrorClass, ErrorCode},

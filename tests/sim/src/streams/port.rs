@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, future::poll_fn, rc::Rc, task::Poll};
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Incarnation,

@@ -1,7 +1,7 @@
 //! Transfers between accounts: with balances read under locks in any order, so that there are deadlocks, or in one
 //! request with a condition. Audits read all accounts at once.
 
-use twofold_apinode::request::{Answer, End};
+use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
     error::ErrorCode,
     filter::Comparison,
@@ -20,7 +20,7 @@ use crate::{
         Verdict,
         bank::{Audit, Bank},
     },
-    history::{Isolation, Key, Outcome},
+    history::{Key, Outcome},
 };
 
 const TABLE: &str = "accounts";

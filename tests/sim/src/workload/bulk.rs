@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use twofold_apinode::request::{Answer, End, Options};
+use twofold_cluster_client::request::{Answer, End, Isolation, Options};
 use twofold_proto::{
     error::ErrorCode,
     ids::TransactionId,
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome, Transaction},
+    history::{Outcome, Transaction},
 };
 
 const TABLE: &str = "bulk";

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twofold_apinode::request::{Answer, RangeStep, Request, Results};
+use twofold_cluster_client::request::{Answer, RangeStep, Request, Results};
 use twofold_proto::{
     error::ErrorClass,
     ids::{IndexId, PartitionId},

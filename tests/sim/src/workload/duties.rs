@@ -8,7 +8,7 @@ use std::{
     ops::{Bound, Range},
 };
 
-use twofold_apinode::request::{Answer, End};
+use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
     ids::PartitionId,
     index::EntryRange,
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome},
+    history::Outcome,
 };
 
 const TABLE: &str = "duties";

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, Options, Request};
+use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    operation::{LockMode, ResultCode},
+    operation::LockMode,
+    result::ResultCode,
     schema::{ColumnType, Table},
     time::{ClusterTime, Time},
     value::ValueRef,
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Condition, Isolation, Operation, Outcome, SystemRestart},
+    history::{Condition, Operation, Outcome, SystemRestart},
 };
 
 pub(crate) const TABLE: &str = "expiring";

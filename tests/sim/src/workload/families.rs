@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use twofold_apinode::request::{Answer, End, Request};
+use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
     constraint::{CascadedRow, Constraints, ForeignKey, ReferentialAction},
     error::ErrorCode,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome, SystemRestart},
+    history::{Outcome, SystemRestart},
 };
 
 const PARENTS: &str = "parents";

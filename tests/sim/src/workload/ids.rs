@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_apinode::request::{Answer, End, Options, Request};
+use twofold_cluster_client::request::{Answer, End, Isolation, Options, Request};
 use twofold_proto::{
     error::ErrorCode,
     message::TransactionState,
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     checkers::{self, Verdict, unique_ids::Handout},
-    history::{Handle, Isolation, Outcome, SystemRestart},
+    history::{Handle, Outcome, SystemRestart},
 };
 
 const COUNTERS: &str = "counters";

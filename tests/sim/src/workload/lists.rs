@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use twofold_apinode::request::{self, Answer, Begin, End, Failure, Request};
+use twofold_cluster_client::request::{self, Answer, Begin, End, Isolation, Request};
 use twofold_proto::{
     error::{ErrorClass, ErrorCode},
+    failure::Failure,
     ids::TransactionId,
     message::TransactionState,
     operation::{LockMode, Operation as Wire},
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::{
     checkers::{self, Verdict, serializability},
-    history::{FinalContent, Isolation, Operation, Outcome, SystemRestart},
+    history::{FinalContent, Operation, Outcome, SystemRestart},
 };
 
 /// An interactive transaction of a user.

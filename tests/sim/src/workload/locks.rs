@@ -8,9 +8,12 @@ use std::{
     ops::{Bound, RangeInclusive},
 };
 
-use twofold_apinode::request::{Answer, Begin, End, Failure, Locking, Options, Request, Scope, Statement};
+use twofold_cluster_client::request::{
+    Answer, Begin, End, Isolation, Locking, Options, Request, Scope, Statement,
+};
 use twofold_proto::{
     error::ErrorCode,
+    failure::Failure,
     format::ClusterVersion,
     index::EntryRange,
     message::{TransactionState, WhenLocked},
@@ -29,7 +32,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome},
+    history::Outcome,
 };
 
 /// Its rows are locked in ascending order.

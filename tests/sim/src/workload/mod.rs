@@ -46,7 +46,7 @@ pub mod users;
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     client::Client,
     request::{Answer, Request},
 };

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 
-use twofold_apinode::request::{Answer, End};
+use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
     error::ErrorCode,
     index::EntryRange,
@@ -19,10 +19,7 @@ use super::{
     Step, rows,
     users::{Evidence, User, Work, failed_with},
 };
-use crate::{
-    checkers::{Verdict, Violation},
-    history::Isolation,
-};
+use crate::checkers::{Verdict, Violation};
 
 const TABLE: &str = "range updates";
 const ROWS: u64 = 4;

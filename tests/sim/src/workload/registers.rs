@@ -1,7 +1,7 @@
 //! Few rows, read, written, deleted and compared-and-set: alone, in batches of independent operations, and in
 //! transactions. The table may be fully replicated: then transactions read copies.
 
-use twofold_apinode::request::{Answer, End, Request};
+use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
     filter::Comparison,
     message::TransactionState,
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     checkers::{self, Verdict},
-    history::{Condition, FinalContent, Isolation, Operation},
+    history::{Condition, FinalContent, Operation},
 };
 
 /// What a user waits for.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_apinode::request::{Answer, Options, Request};
+use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
     error::ErrorCode,
     message::CatalogChange,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Condition, Isolation, Operation, Outcome, SystemRestart},
+    history::{Condition, Operation, Outcome, SystemRestart},
 };
 
 const TABLE: &str = "remade";

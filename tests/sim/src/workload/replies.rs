@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, End, Request, Results};
+use twofold_cluster_client::request::{Answer, End, Isolation, Request, Results};
 use twofold_proto::{
     message::TransactionState,
-    operation::{Change, Columns, LockMode, Operation, ResultRef},
+    operation::{Change, Columns, LockMode, Operation},
+    result::ResultRef,
     schema::{ColumnType, Schema, Table},
     value::ValueRef,
     wire::Reader,
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome, SystemRestart},
+    history::{Outcome, SystemRestart},
 };
 
 const TABLE: &str = "replies";

@@ -1,15 +1,13 @@
 //! Rows as workloads use them: an unsigned number as the key, and one column more. What a table is given later holds the same as that one.
 
-use twofold_apinode::request::Operations;
+use twofold_cluster_client::request::Operations;
 use twofold_proto::{
     aggregate::{Aggregate, Aggregates},
     filter::{Comparison, FilterBuilder},
     ids::Version,
     key::encode_key,
-    operation::{
-        BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection, ResultCode, ResultRef,
-        ReturnedRow,
-    },
+    operation::{BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection},
+    result::{ResultCode, ResultRef, ReturnedRow},
     row::{RowRef, encode_row},
     schema::{Column, ColumnType, Index, Schema, Table},
     time::ClusterTime,

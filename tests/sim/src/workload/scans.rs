@@ -8,7 +8,7 @@ use std::{
     ops::Bound,
 };
 
-use twofold_apinode::request::{Answer, Options, Request};
+use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
     index::EntryRange,
     message::CatalogChange,
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     checkers::{self, Verdict, Violation},
-    history::{Condition, FinalContent, Handle, Isolation, Operation, SystemRestart},
+    history::{Condition, FinalContent, Handle, Operation, SystemRestart},
 };
 
 const TABLE: &str = "scanned";

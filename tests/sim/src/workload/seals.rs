@@ -1,6 +1,6 @@
 //! Snapshots that are closed at once. Beside writes, their seals begin epochs much faster than the president does.
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{ids::TableSet, schema::Table};
 
 use super::{

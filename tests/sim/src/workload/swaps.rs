@@ -3,7 +3,9 @@
 
 use std::collections::VecDeque;
 
-use twofold_apinode::request::{Answer, Begin, End, Operations, Options, Request, Statement};
+use twofold_cluster_client::request::{
+    Answer, Begin, End, Isolation, Operations, Options, Request, Statement,
+};
 use twofold_proto::{
     error::ErrorCode,
     format::ClusterVersion,
@@ -25,7 +27,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome},
+    history::Outcome,
     world::World,
 };
 

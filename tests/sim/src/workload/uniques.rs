@@ -2,10 +2,11 @@
 //! written otherwise each time. Who is refused one is so because of a row that had it. Unique indexes are made and dropped meanwhile: while there is none
 //! rows may have the same value, and then the next one cannot be built. In the end every run compares the indexes with the rows.
 
-use twofold_apinode::request::{Answer, End, Failure, Request};
+use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
     collation::Collation,
     error::ErrorCode,
+    failure::Failure,
     message::{CatalogChange, TransactionState},
     operation::{Change, Operation as Wire},
     schema::{ColumnType, Index, Schema, Table},
@@ -21,7 +22,7 @@ use crate::{
         self, Verdict,
         entries::{self, Refusal},
     },
-    history::{Condition, FinalContent, Isolation, Operation},
+    history::{Condition, FinalContent, Operation},
 };
 
 const TABLE: &str = "uniques";

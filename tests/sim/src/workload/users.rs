@@ -8,13 +8,15 @@ use std::{
     sync::Arc,
 };
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     client::Client,
-    request::{self, Answer, Begin, Durability, End, Failure, Options, Request, Scope, TransactionToken},
+    request::{self, Answer, Begin, End, Isolation, Options, Request, Scope},
 };
 use twofold_proto::{
+    Durability,
     constraint::Constraints,
     error::{ErrorClass, ErrorCode},
+    failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{Incarnation, TransactionId},
     message::{self, Catalog, Status, TransactionState},
@@ -28,10 +30,7 @@ use twofold_proto::{
 use super::{Context, Rows, Step, WINDOW, Workload, rows};
 use crate::{
     checkers::{self, Verdict, Violation, epochs},
-    history::{
-        FinalContent, FinalRow, FinalRows, Handle, History, Isolation, Key, Outcome, SystemRestart,
-        Transaction,
-    },
+    history::{FinalContent, FinalRow, FinalRows, Handle, History, Key, Outcome, SystemRestart, Transaction},
     world::World,
 };
 

@@ -7,7 +7,8 @@ use twofold_proto::{
     ids::TransactionId,
     link::Message,
     message::{self, Kind as K},
-    operation::{OperationRef, ResultRef},
+    operation::OperationRef,
+    result::ResultRef,
     view::View,
     wire::Reader,
 };

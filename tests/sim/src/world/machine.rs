@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     client::{self, Client},
     request::{Answer, Dependency, Policy, Request, Results},
 };

@@ -26,7 +26,7 @@ use std::{
     sync::Arc,
 };
 
-use twofold_apinode::request::{Answer, Dependency, Policy, Request, Statement};
+use twofold_cluster_client::request::{Answer, Dependency, Policy, Request, Statement};
 use twofold_datanode::{
     disk::{Lane, RowRead},
     mutation::Mutation,

@@ -4,7 +4,7 @@ mod death;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use twofold_apinode::client::{Bounds, Client, Setup};
+use twofold_cluster_client::client::{Bounds, Client, Setup};
 use twofold_datanode::{
     disk::{self, Disk, Lane, Request, simulated::Files},
     node::{Node, Settings},

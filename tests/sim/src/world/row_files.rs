@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_apinode::request::Request as ClientRequest;
+use twofold_cluster_client::request::Request as ClientRequest;
 use twofold_datanode::{
     disk::{
         Answer, Fault, FromDisk, FromRowFiles, Lane, Request, RowRead, ToDisk, ToRowFiles, row_file_name,

@@ -2,7 +2,7 @@
 
 use std::env;
 
-use twofold_apinode::request::{Answer, Operations, Options, Request};
+use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_proto::{
     catalog_delta::CatalogDelta,
     ids::Incarnation,

@@ -1,8 +1,9 @@
 //! Disks that fail or hang: the cluster resumes, and a power cut afterwards loses no durable commit.
 
-use twofold_apinode::request::{Answer, Durability, Operations, Options, Request};
+use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_datanode::mutation::Mutation;
 use twofold_proto::{
+    Durability,
     format::ClusterVersion,
     ids::Incarnation,
     message::CatalogChange,

@@ -1,6 +1,6 @@
 //! A system restart undoes the latest `memory` commits. It must not keep a schema change or an id that relies on them.
 
-use twofold_apinode::client::Client;
+use twofold_cluster_client::client::Client;
 use twofold_proto::{config::ClusterConfig, time::Duration};
 use twofold_sim::{
     fault::{are_all_up, newest_view},

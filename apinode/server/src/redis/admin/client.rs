@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use twofold_apinode::{redis::Stop, sql::privilege::Privilege};
+use twofold_apinode::redis::Stop;
 use twofold_redis::{
     fault::{Fault, Result, check_size},
     number,
     spec::Command,
 };
+use twofold_sql::privilege::Privilege;
 
 use crate::redis::{
     clients::{Client, Signal},

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, atomic::Ordering},
 };
 
-use twofold_apinode::{redis::Stop, sql::privilege::Privilege};
+use twofold_apinode::redis::Stop;
 use twofold_redis::{
     fault::{Fault, Result, check_size},
     glob,
@@ -16,6 +16,7 @@ use twofold_redis::{
     resp::Output,
     spec::Command,
 };
+use twofold_sql::privilege::Privilege;
 
 use super::slowlog;
 use crate::{

@@ -10,15 +10,15 @@ use std::{
 };
 
 use tokio::sync::Mutex;
-use twofold_apinode::sql::{
-    bind::TableName,
-    system::{System, table_usage},
-};
 use twofold_redis::{
     layout::{DATABASES, heads_name, pages_name},
     spec,
 };
 use twofold_runtime::clock::random_seed;
+use twofold_sql::{
+    bind::TableName,
+    system::{System, table_usage},
+};
 
 use super::{config::eviction_policy, inspect};
 use crate::{

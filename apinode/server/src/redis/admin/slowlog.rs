@@ -9,13 +9,13 @@ use std::{
     time::SystemTime,
 };
 
-use twofold_apinode::sql::{account::Account, privilege::Privilege};
 use twofold_redis::{
     fault::{Fault, Result},
     number,
     resp::Output,
     spec::{Class, Command},
 };
+use twofold_sql::{account::Account, privilege::Privilege};
 
 use crate::{
     auth::lock,

@@ -1,8 +1,9 @@
 //! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` uses them.
 
-use twofold_apinode::redis::{DATABASES, Stop, keyspace::Dump};
+use twofold_apinode::redis::{Stop, keyspace::Dump};
 use twofold_redis::{
     fault::Fault,
+    layout::DATABASES,
     spec::{Args, Command},
 };
 

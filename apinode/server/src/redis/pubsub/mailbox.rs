@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use twofold_apinode::sql::privilege::Privilege;
 use twofold_redis::resp::Output;
+use twofold_sql::privilege::Privilege;
 
 use crate::{
     auth::lock,

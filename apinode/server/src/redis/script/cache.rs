@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use twofold_apinode::redis::{Engine, INTERNAL, Stop, Transaction};
-use twofold_redis::resp::Reply;
+use twofold_apinode::redis::{Engine, Stop, Transaction};
+use twofold_redis::{layout::INTERNAL, resp::Reply};
 
 use super::lock;
 use super::source::Script;

@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 use std::slice;
 
-use twofold_apinode::redis::{Habits, INTERNAL, Stop, Transaction};
-use twofold_redis::fault::Fault;
+use twofold_apinode::redis::{Habits, Stop, Transaction};
 use twofold_redis::number;
 use twofold_redis::resp::{Output, Protocol};
 use twofold_redis::spec::{self, Class, Command};
 use twofold_redis::stream_read::StreamRead;
+use twofold_redis::{fault::Fault, layout::INTERNAL};
 
 use super::Caller;
 use super::limits::{Abort, BUFFER_BYTES};

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use twofold_apinode::redis::{Group, Groups, Habits, Sharing, Stop, Transaction};
-use twofold_apinode::request::Dependency;
-use twofold_apinode::sql::session::Identity;
+use twofold_cluster_client::request::Dependency;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::resp::{Output, Protocol};
 use twofold_redis::spec::{Args, Command};
+use twofold_sql::session::Identity;
 
 use super::calls::may_write;
 use super::source::Script;

@@ -2,16 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use twofold_apinode::sql::{
-    error::{SqlError, codes},
-    privilege::Privilege,
-    runner::Stop,
-    value::Datum,
-    wire::packet::{Packets, malformed},
-};
 use twofold_binlog::write::{Request, Start};
+use twofold_expr::{
+    error::{SqlError, codes},
+    value::Datum,
+};
 use twofold_mysql::log::Dump;
 use twofold_runtime::clock::Clock;
+use twofold_sql::{
+    privilege::Privilege,
+    runner::Stop,
+    wire::packet::{Packets, malformed},
+};
 
 use super::{Connection, WRITE_BYTES, gone};
 

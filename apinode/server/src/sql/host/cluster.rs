@@ -7,27 +7,29 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use twofold_apinode::{
-    query::Query,
-    request::{Answer, CatalogVersion, Dependency, Durability, Failure, Request, Results, Scope},
-    sql::{
-        exec::{IndexScan, Pending, Replies},
-        runner::{Admission, Cluster, Name, Tables, Ticket},
-        value::Datum,
-    },
-};
-use twofold_client::{
+use twofold_client_driver::{
     handle::{self, Handle},
     query::QueryScan,
     scan::Steps,
 };
+use twofold_cluster_client::{
+    query::Query,
+    request::{Answer, CatalogVersion, Dependency, Request, Results, Scope},
+    tables::Tables,
+};
+use twofold_expr::value::Datum;
 use twofold_proto::{
-    error::Error,
-    error::ErrorCode,
+    Durability,
+    error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{Epoch, ViewNumber},
     mysql_replication::{LogPoint, LogStatus},
     time::ClusterTime,
+};
+use twofold_sql::{
+    exec::{IndexScan, Pending, Replies},
+    runner::{Admission, Cluster, Name, Ticket},
 };
 
 use super::ThreadHost;

@@ -7,17 +7,17 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode::sql::{
-    error::{SqlError, codes},
-    runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
-    session::Identity,
-};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::Error,
     ids::{IndexId, TableId},
     time::Time,
 };
 use twofold_runtime::clock::Clock;
+use twofold_sql::{
+    runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
+    session::Identity,
+};
 
 use crate::{
     auth::{limits::Share, lock, logins::AccountWatch},
@@ -129,7 +129,7 @@ impl Watch for AccountWatch {
         AccountWatch::update(self, identity)
     }
 
-    fn activate(&mut self, roles: twofold_apinode::sql::role::RoleChoice, identity: &mut Identity) {
+    fn activate(&mut self, roles: twofold_sql::role::RoleChoice, identity: &mut Identity) {
         AccountWatch::activate(self, roles, identity);
     }
 

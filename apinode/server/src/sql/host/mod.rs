@@ -13,12 +13,18 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode::sql::{
+use twofold_client_driver::handle::Handle;
+use twofold_expr::{error::SqlError, expression::function, value::Datum};
+use twofold_proto::{
+    config::ClusterConfig,
+    ids::{NodeId, TableId},
+    time::Time,
+};
+use twofold_runtime::clock::Clock;
+use twofold_sql::{
     account::Account,
     auto_increment::IdCache,
-    error::SqlError,
     exec::{Pending, TempFile},
-    expression::function,
     plan::statistics::TableStatistics,
     runner::{
         self, Accounts, Guard, Node, NodeStatus, Quota, Scheduler, Severity, Sizes, accounts::user::User,
@@ -26,15 +32,7 @@ use twofold_apinode::sql::{
     },
     session::Identity,
     system::lock_waits::Clients,
-    value::Datum,
 };
-use twofold_client::handle::Handle;
-use twofold_proto::{
-    config::ClusterConfig,
-    ids::{NodeId, TableId},
-    time::Time,
-};
-use twofold_runtime::clock::Clock;
 
 use self::cluster::Requests;
 pub(super) use self::login::Connected;

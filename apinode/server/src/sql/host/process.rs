@@ -8,8 +8,8 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use twofold_apinode::sql::expression::function::Host;
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_expr::expression::function::Host;
 use twofold_runtime::clock::random_seed;
 
 /// Units of a UUID's time in a millisecond.

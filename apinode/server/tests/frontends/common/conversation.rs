@@ -1,10 +1,11 @@
 //! A conversation with the memcached frontend, without sockets.
 
-use twofold_apinode::{
-    memcached::{Connection, Step, item, item::Keyspace},
-    request::{Answer, Options, Request},
+use twofold_apinode::memcached::{
+    Connection, Step,
+    item::{self, Keyspace},
 };
-use twofold_client::handle::Handle;
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Options, Request};
 use twofold_proto::{config::MemcachedPrefix, message::CatalogChange};
 
 use super::Fake;

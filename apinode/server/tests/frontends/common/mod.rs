@@ -14,18 +14,21 @@ use std::{
 };
 
 use tokio::{net::TcpListener, sync::mpsc};
-use twofold_apinode::{
-    memcached::item,
-    request::{
-        Answer, Begin, CatalogVersion, End, Failure, Inspected, Operations, RangeStep, Request, Results,
-        Scope, Statement, TransactionToken,
-    },
-};
+use twofold_apinode::memcached::item;
 use twofold_apinode_server::{access::Access, auth::Authenticator, memcached, sql, triggers::Triggers};
-use twofold_client::handle::{HandedOut, Handle, SharedTables, Submission, Tables};
+use twofold_client_driver::handle::{HandedOut, Handle, SharedTables, Submission};
+use twofold_cluster_client::{
+    request::{
+        Answer, Begin, CatalogVersion, End, Inspected, Operations, RangeStep, Request, Results, Scope,
+        Statement,
+    },
+    tables::Tables,
+};
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
+    evaluate::{Action, CurrentRow, evaluate},
+    failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{
         Endpoint, Epoch, Incarnation, IndexId, NodeId, PartitionId, TableId, TransactionId, Version,
@@ -37,7 +40,8 @@ use twofold_proto::{
         Catalog, CatalogChange, Coordinator, FailedBuild, FragmentReport, Outcome, Report, Status,
         TransactionState, WorkerReport,
     },
-    operation::{Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef},
+    operation::{Operation, OperationKind, OperationRef},
+    result::{Refusal, ResultCode, ResultRef},
     row::{RowRef, encode_row},
     schema::{Column, Index, Schema, Table},
     time::ClusterTime,
@@ -46,11 +50,7 @@ use twofold_proto::{
     view::{Member, MemberState, View},
     wire::Reader,
 };
-use twofold_storage::{
-    evaluate::{Action, CurrentRow, evaluate},
-    scan::Taken,
-    store::ScanLimit,
-};
+use twofold_storage::{scan::Taken, store::ScanLimit};
 
 /// A SQL server for one thread, with the default settings.
 pub fn sql_server(connections_max: usize) -> Arc<sql::Server> {

@@ -1,10 +1,10 @@
 //! `performance_schema.events_statements_summary_by_digest`.
 
-use twofold_apinode::sql::parse::{
+use twofold_proto::format::ClusterVersion;
+use twofold_sql::parse::{
     digest::{TEXT_MAX, digest_text},
     parse,
 };
-use twofold_proto::format::ClusterVersion;
 
 use super::{client_of, rows, serve};
 use crate::common::{Fake, mysql::Client};

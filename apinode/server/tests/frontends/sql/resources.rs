@@ -5,11 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use twofold_apinode::sql::budget::STATEMENT_MIN;
 use twofold_apinode_server::{
     auth::Authenticator,
     sql::{Resources, Server, Spill},
 };
+use twofold_expr::budget::STATEMENT_MIN;
 
 use super::{client, client_of, rows, serve_with, with_long_steps};
 use crate::common::mysql::Client;

@@ -1,6 +1,12 @@
 //! Transactions, variables, and what is told about the server.
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use crate::{
@@ -8,12 +14,8 @@ use crate::{
         Binder, TableLock, expressions::names::Names, identifier, queries::delivery::variable_value, refuse,
         tree::Statement,
     },
-    error::{SqlError, codes},
-    expression::tree::Expr,
     parse::CharsetSetting,
     session::{Isolation, variables::CHARACTER_SET},
-    types::SqlType,
-    value::Datum,
 };
 
 /// Begins or ends a transaction, or a part of it.

@@ -1,10 +1,10 @@
 //! What a statement does to the open transaction although it cannot be bound.
 
 use sqlparser::ast::{ColumnDef, ColumnOption, Expr, Statement as Ast, Value};
+use twofold_expr::error::{SqlError, codes};
 
 use crate::{
     bind::{Binder, TableName},
-    error::{SqlError, codes},
     parse::{
         Parsed, Syntax,
         alter::{Alter, Clause},
@@ -58,7 +58,6 @@ fn has_misplaced_default(column: &ColumnDef) -> bool {
 }
 
 /// How a statement that the binder has refused ends the open transaction.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ImplicitCommit {
     /// The transaction stays open.
@@ -119,8 +118,7 @@ impl ImplicitCommit {
 impl Binder<'_> {
     /// The tables that a RENAME TABLE must wait for before it reports `error`, because the holder of their locks may remove the
     /// cause. gh-ost depends on this: it drops the table that has the new name, and then unlocks the old one.
-    #[doc(hidden)]
-    pub fn awaited_before(&self, error: &SqlError) -> Vec<TableName> {
+    pub(crate) fn awaited_before(&self, error: &SqlError) -> Vec<TableName> {
         match &self.parsed.statement {
             Syntax::Alter(alter)
                 if error.code == codes::TABLE_EXISTS

@@ -3,6 +3,12 @@
 use std::{rc::Rc, sync::Arc};
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::SqlError,
+    expression::{Unary, named_function::NamedFunction, tree::Expr},
+    types::SqlType,
+};
 use twofold_proto::{
     collation::Collation,
     stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
@@ -18,9 +24,6 @@ use crate::{
         identifiers,
         tree::{BoundTable, From, Output, Select, Setting, Statement},
     },
-    collator::Derivation,
-    error::SqlError,
-    expression::{Unary, named_function::NamedFunction, tree::Expr},
     parse::{
         VariableName,
         program::{ConditionName, ProgramName, ProgramSyntax, Purpose},
@@ -28,7 +31,6 @@ use crate::{
     privilege::Privilege,
     program::{self, Mode, Program, codes, condition::Matches},
     session::Duty,
-    types::SqlType,
 };
 
 /// MySQL's built-in functions that are refused as unsupported instead of being reported as missing stored functions.
@@ -146,7 +148,7 @@ pub struct Diagnostics {
 impl<'a> Binder<'a> {
     /// Lets the statement use stored programs.
     #[must_use]
-    pub fn with_programs(self, programs: &'a dyn Programs) -> Binder<'a> {
+    pub(crate) fn with_programs(self, programs: &'a dyn Programs) -> Binder<'a> {
         Binder { programs: Some(programs), ..self }
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use sqlparser::ast;
+use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType};
 use twofold_proto::{catalog::TableDef, schema::Table, stored_program::ProgramKind};
 
 use crate::{
@@ -11,13 +12,10 @@ use crate::{
         expressions::names::Names,
         tree::{From, Made, Rows, Source, What},
     },
-    error::SqlError,
-    expression::tree::Expr,
     information::{self, View},
     parse::show::{Listing, Subject},
     privilege::Privileges,
     system::table::SystemTable,
-    types::SqlType,
     wire::result::ResultColumn,
 };
 
@@ -83,9 +81,9 @@ pub enum Show {
     /// The rows of another for which a condition holds.
     Where(Box<Show>, Expr),
     /// SHOW CREATE PROCEDURE, FUNCTION or TRIGGER, with its row.
-    CreateProgram(ProgramKind, Vec<crate::value::Datum>),
+    CreateProgram(ProgramKind, Vec<twofold_expr::value::Datum>),
     /// SHOW CREATE EVENT, with its row.
-    CreateEvent(Vec<crate::value::Datum>),
+    CreateEvent(Vec<twofold_expr::value::Datum>),
     /// SHOW BINARY LOG STATUS.
     LogStatus,
     /// SHOW BINARY LOGS.
@@ -94,7 +92,7 @@ pub enum Show {
 
 impl Show {
     /// Whether it lists the warnings of the previous statement, and therefore keeps them.
-    pub fn is_diagnostic(&self) -> bool {
+    pub(crate) fn is_diagnostic(&self) -> bool {
         matches!(self, Show::Warnings | Show::Diagnostics { .. })
     }
 

@@ -6,6 +6,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator,
+    error::{SqlError, codes},
+    expression::Level,
+};
 use twofold_proto::{
     Durability, catalog::TableDef, collation::Collator, constraint::Constraints, disk_table::Storage,
     format::ClusterVersion, schema::Schema,
@@ -25,9 +30,6 @@ use super::{
 };
 use crate::{
     bind::{Binder, Define, TableName, refuse},
-    collator,
-    error::{SqlError, codes},
-    expression::Level,
     parse::{
         alter::{Algorithm, Alter, Clause, Lock},
         logical_partitions::PartitionChange,

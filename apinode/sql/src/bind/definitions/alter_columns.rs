@@ -3,6 +3,12 @@
 //! As in MySQL, a clause names a column of the old table, and at most one clause can name each. AFTER names a column of the new table.
 
 use sqlparser::ast::{self, ColumnOption};
+use twofold_expr::{
+    collator,
+    declared::Declared,
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     collation::Collator,
@@ -15,10 +21,7 @@ use crate::{
     bind::{
         Binder, expressions::names::same_name, queries::select::check_width, table::rows, tree::BoundTable,
     },
-    collator,
-    error::{SqlError, codes},
     parse::alter::{Clause, Position},
-    types::{Declared, SqlType},
 };
 
 /// What a statement does to a column.

@@ -1,5 +1,6 @@
 //! Applies the constraint clauses of ALTER TABLE, and makes the remaining constraints follow the table's columns and indexes.
 
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     catalog::TableDef,
     constraint::{CheckState, Constraints, ForeignKey, Relation, Revision, rename_columns},
@@ -16,7 +17,6 @@ use super::{
 };
 use crate::{
     bind::{Binder, PRIMARY, TableAlteration, TableName, expressions::names::same_name},
-    error::{SqlError, codes},
     parse::alter::{Clause, ConstraintKind},
 };
 

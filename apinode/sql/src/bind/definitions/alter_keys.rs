@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     catalog::{IndexDef, IndexRole, PartOptions, TableDef},
     schema::Index,
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::{
     bind::{PRIMARY, expressions::names::same_name, tree::BoundTable},
-    error::{SqlError, codes},
     parse::alter::Clause,
 };
 

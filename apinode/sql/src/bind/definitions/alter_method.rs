@@ -1,5 +1,10 @@
 //! Chooses the cheapest way to carry out an ALTER TABLE atomically.
 
+use twofold_expr::{
+    declared::{Computed, Declared},
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, GeometryType, IndexDef, TableDef},
     schema::Index,
@@ -12,9 +17,7 @@ use super::{
 };
 use crate::{
     bind::TableAlteration,
-    error::{SqlError, codes},
     parse::alter::{Algorithm, Lock},
-    types::{Computed, Declared, SqlType},
 };
 
 /// How a table is altered.

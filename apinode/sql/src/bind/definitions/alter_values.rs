@@ -1,13 +1,15 @@
 //! Decides whether an ALTER TABLE that a MySQL server has run gives the same rows here.
 
+use twofold_expr::{
+    collator,
+    declared::{Computed, Declared},
+    temporal,
+    types::SqlType,
+};
 use twofold_proto::catalog::ColumnDef;
 
 use super::alter_method::keeps_meaning;
-use crate::{
-    bind::{AlterMethod, TableAlteration},
-    collator, temporal,
-    types::{Computed, Declared, SqlType},
-};
+use crate::bind::{AlterMethod, TableAlteration};
 
 impl TableAlteration {
     /// Whether each value is kept or is a plain default, so that it depends on no conversion, row order or chance.

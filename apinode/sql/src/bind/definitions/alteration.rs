@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::TableDef,
     schema::{Schema, Table},
 };
 
 use super::alter::TableAlteration;
-use crate::{bind::TableName, error::SqlError};
+use crate::bind::TableName;
 
 /// A bound ALTER TABLE, with the new definition in its stored form.
 #[derive(Clone, PartialEq, Debug)]
@@ -54,7 +55,6 @@ impl From<TableAlteration> for Alteration {
 
 impl Alteration {
     /// The same with a typed definition.
-    #[doc(hidden)]
     pub fn decoded(&self) -> TableAlteration {
         TableAlteration {
             name: self.name.clone(),

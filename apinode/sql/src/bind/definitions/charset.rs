@@ -1,16 +1,16 @@
 //! CHARACTER SET and COLLATE clauses of definitions, and the default collation of a table.
 
+use twofold_expr::{
+    collation, collator,
+    error::{SqlError, codes},
+};
 use twofold_proto::{
     catalog::{ColumnDef, DefaultCollation, TableDef},
     collation::Collator,
     schema::ColumnType,
 };
 
-use crate::{
-    collation, collator,
-    error::{SqlError, codes},
-    session::Session,
-};
+use crate::session::Session;
 
 /// The character set and the collation of byte strings.
 pub(in crate::bind) const BINARY: &str = "binary";

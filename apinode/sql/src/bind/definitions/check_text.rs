@@ -3,16 +3,16 @@
 //! The text is stored in the catalog or in dumps, so it must parse to an expression with the same meaning.
 
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, UnaryOperator, Value};
-
-use super::view_text::ViewText;
-use crate::{
+use twofold_expr::{
     error::{SqlError, codes},
     expression::{Function, named_function::NamedFunction},
-    parse::{
-        parse_expression,
-        search::{MatchMode, array_cast},
-        text::quoted,
-    },
+};
+
+use super::view_text::ViewText;
+use crate::parse::{
+    parse_expression,
+    search::{MatchMode, array_cast},
+    text::quoted,
 };
 
 /// Functions that depend on the time, the session or chance, with the names that MySQL reports.
@@ -439,7 +439,7 @@ impl<'a> Printer<'a> {
         self.disallowed(codes::CHECK_VARIABLE, "cannot refer to a user or system variable")
     }
 
-    fn disallowed(&self, code: crate::error::Code, what: &str) -> SqlError {
+    fn disallowed(&self, code: twofold_expr::error::Code, what: &str) -> SqlError {
         let name = self.constraint.unwrap_or_default();
         SqlError::new(code, format!("An expression of a check constraint '{name}' {what}."))
     }

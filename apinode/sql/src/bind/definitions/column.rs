@@ -1,23 +1,22 @@
 //! The values that existing rows have in the columns that ALTER TABLE adds.
 
+use twofold_expr::{
+    budget::Kept,
+    declared::Declared,
+    defaults::{clock_for, current_time},
+    error::SqlError,
+    expression::store::stored_value,
+    sql_mode::SqlMode,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     value::Value,
 };
 
 use super::alter_columns::is_derived;
-use crate::{
-    bind::{
-        Binder,
-        table::rows::{clock_for, current_time},
-    },
-    budget::Kept,
-    error::SqlError,
-    expression::store::stored_value,
-    sql_mode::SqlMode,
-    types::{Declared, SqlType},
-    value::Datum,
-};
+use crate::bind::Binder;
 
 impl Binder<'_> {
     /// Sets [`ColumnDef::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some

@@ -3,7 +3,16 @@
 use std::collections::BTreeMap;
 
 use sqlparser::ast::{self, ColumnOption};
-use twofold_expr::spatial;
+use twofold_expr::{
+    budget::Kept,
+    collation, collator, decimal,
+    declared::{Computed, Declared, NumberFormat},
+    error::{SqlError, codes},
+    expression::{store::stored_value, tree::Expr},
+    spatial,
+    sql_mode::SqlMode,
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, Generated},
     collation::Collator,
@@ -25,16 +34,10 @@ use crate::{
         },
         syntax_error,
     },
-    budget::Kept,
-    collation, collator, decimal,
-    error::{SqlError, codes},
-    expression::{store::stored_value, tree::Expr},
     parse::{
         column::{Attribute, expression_text},
         parse_expression,
     },
-    sql_mode::SqlMode,
-    types::{Computed, Declared, NumberFormat, SqlType},
 };
 
 /// Characters of a column's comment.

@@ -5,6 +5,16 @@
 use std::sync::Arc;
 
 use sqlparser::ast;
+use twofold_expr::{
+    charset::Encoding,
+    declared::Computed,
+    defaults::clock_for,
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    sql_mode::SqlMode,
+    time_zone::TimeZone,
+    value::Datum,
+};
 use twofold_proto::{catalog::TableDef, schema::Schema, stored_program::TriggerEvent};
 
 use super::zoned::in_zone;
@@ -16,16 +26,9 @@ use crate::{
         table::rows,
         tree::{BoundTable, Conflict, From, Insert, NewRows, Rows, Statement},
     },
-    charset::Encoding,
-    error::{SqlError, codes},
-    expression::tree::Expr,
     parse::{Scanner, parse_expression},
     rewrite::{json_text::with_normal_columns, local_time::localized},
     session::Duty,
-    sql_mode::SqlMode,
-    time_zone::TimeZone,
-    types::Computed,
-    value::Datum,
 };
 
 /// The trigger events of an INSERT that treats duplicates in this way.
@@ -235,7 +238,7 @@ impl Binder<'_> {
         }
         self.volatile.set(self.volatile.get() || declared.default_now);
         let (sql_type, zone) = (declared.sql_type, self.session.time_zone());
-        let value = match rows::default(table, at, rows::clock_for(sql_type, self.now, zone))? {
+        let value = match rows::default(table, at, clock_for(sql_type, self.now, zone))? {
             Some(value) => Datum::from_column(value, definition.column_type, sql_type),
             None if declared.auto_increment => Datum::Int(0),
             None => return Err(rows::missing_default(definition)),

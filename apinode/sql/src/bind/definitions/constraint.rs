@@ -6,7 +6,13 @@
 use std::sync::Arc;
 
 use sqlparser::ast;
-use twofold_expr::program::RowCheck;
+use twofold_expr::{
+    declared::Declared,
+    error::{SqlError, codes},
+    expression::Context,
+    program::RowCheck,
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Relation, rename_columns},
@@ -26,12 +32,9 @@ use crate::{
         refuse,
         tree::BoundTable,
     },
-    error::{SqlError, codes},
-    expression::Context,
     parse::{parse_expression, text::quoted},
     rewrite::conditions::fold,
     session::Session,
-    types::{Declared, SqlType},
 };
 
 /// A constraint as a statement declares it.
@@ -149,7 +152,6 @@ impl Scope<'_> {
     ///
     /// # Errors
     /// MySQL's error for an invalid constraint, or for one that conflicts with another.
-    #[doc(hidden)]
     pub fn declare_for(
         &self,
         table: &mut TableDef,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{declared::Computed, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
 use twofold_proto::{catalog::ColumnDef, schema::Schema};
 
 use super::alter_method::geometry;
@@ -12,10 +13,7 @@ use crate::{
         table::rows,
         tree::{BoundTable, From},
     },
-    expression::tree::Expr,
     rewrite::{json_text::normalized, local_time::localized},
-    time_zone::TimeZone,
-    types::{Computed, SqlType},
 };
 
 /// How a row of one table becomes a row of another.
@@ -42,8 +40,12 @@ pub enum ColumnSource {
 
 impl Binder<'_> {
     /// Binds the conversion of rows. `copied` pairs new columns with old ones.
-    #[doc(hidden)]
-    pub fn row_conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
+    pub(crate) fn row_conversion(
+        &self,
+        old: &Arc<Schema>,
+        new: &Arc<Schema>,
+        copied: &[(u16, u16)],
+    ) -> Conversion {
         let name = TableName::from_catalog(&old.name);
         let renamed =
             Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });

@@ -1,6 +1,14 @@
 //! CREATE TABLE … LIKE, CREATE TABLE … SELECT and CREATE TEMPORARY TABLE.
 
 use sqlparser::ast;
+use twofold_expr::{
+    decimal::SCALE_MAX,
+    declared::{Declared, NumberFormat},
+    error::{SqlError, codes},
+    expression::{tree::Expr, typing::decimal_type},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, IndexDef, IndexRole, TableDef},
     schema::Index,
@@ -18,13 +26,8 @@ use crate::{
         refuse,
         tree::Select,
     },
-    decimal::SCALE_MAX,
-    error::{SqlError, codes},
-    expression::{tree::Expr, typing::decimal_type},
     parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
     privilege::{Privilege, Privileges},
-    types::{Declared, NumberFormat, SqlType},
-    value::Datum,
     wire::result::ResultColumn,
 };
 

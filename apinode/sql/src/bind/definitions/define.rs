@@ -1,6 +1,12 @@
 //! Databases and tables: CREATE, DROP.
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator,
+    declared::Declared,
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     Durability,
     catalog::{ColumnDef, Purpose, TableComment, TableDef},
@@ -24,12 +30,9 @@ use super::{
 };
 use crate::{
     bind::{Alteration, Binder, HiddenCreation, NAME_MAX, TableName, identifier, refuse},
-    collator,
-    error::{SqlError, codes},
     parse::partition::Partitioning,
     privilege::{Privilege, Privileges},
     session::OWN_DATABASE,
-    types::{Declared, SqlType},
 };
 
 /// A change of the catalog.

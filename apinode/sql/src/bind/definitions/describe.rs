@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{
+    collator,
+    declared::{Computed, Declared, type_text},
+    time_zone::TimeZone,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     collation::Collator,
@@ -11,12 +18,6 @@ use twofold_proto::{
 };
 
 use super::charset::{BINARY, default_collation, is_binary_table};
-use crate::{
-    collator,
-    time_zone::TimeZone,
-    types::{Computed, Declared, SqlType, type_text},
-    value::Datum,
-};
 
 /// The comment of a fully replicated table.
 pub(crate) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";

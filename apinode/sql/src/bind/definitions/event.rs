@@ -2,7 +2,13 @@
 
 use std::sync::Arc;
 
-use twofold_expr::interval::{self, Compound, Unit};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Level,
+    interval::{self, Compound, Unit},
+    temporal,
+    value::Datum,
+};
 use twofold_proto::{
     format::ClusterVersion,
     stored_program::{ProgramKey, ProgramKind, StoredProgram},
@@ -18,16 +24,12 @@ use crate::{
         Binder, refuse, syntax_error,
         tree::{Show, Statement},
     },
-    error::{SqlError, codes},
     event::{self, Event, Period, SECOND, Schedule, legacy::procedure_name},
-    expression::Level,
     parse::{
         event::{EventDefinition, When},
         program::{Characteristics, ProgramName},
     },
     privilege::Privilege,
-    temporal,
-    value::Datum,
 };
 
 impl Binder<'_> {

@@ -6,6 +6,15 @@
 use std::sync::Arc;
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{
+        Binary, Function,
+        tree::Expr,
+        typing::{characters, integer_digits},
+    },
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, Generated},
     collation::{Collation, Collator},
@@ -27,18 +36,11 @@ use crate::{
         queries::select::check_width,
         tree::{BoundTable, From, Item, Source},
     },
-    error::{SqlError, codes},
-    expression::{
-        Binary, Function,
-        tree::Expr,
-        typing::{characters, integer_digits},
-    },
     parse::parse_expression,
     rewrite::{
         conditions::{contains, map_operands},
         local_time::parses_dates,
     },
-    types::SqlType,
 };
 
 /// The name of an unnamed index that starts with an expression.

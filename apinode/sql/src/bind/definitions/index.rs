@@ -1,12 +1,12 @@
 //! CREATE INDEX, and the steps of ALTER TABLE before cluster version 8.
 
 use sqlparser::ast::{self, AlterTableOperation};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::schema::{Column, Index};
 
 use super::define::Define;
 use crate::{
     bind::{Binder, identifier, refuse},
-    error::{SqlError, codes},
     parse::alter::{Algorithm, Clause, Lock},
     privilege::Privilege,
 };

@@ -1,6 +1,11 @@
 //! The definitions of primary keys and indexes.
 
 use sqlparser::ast;
+use twofold_expr::{
+    declared::Computed,
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, IndexMethod, PartOptions, TableDef},
     global_index,
@@ -17,9 +22,7 @@ use super::{
 };
 use crate::{
     bind::{refuse, syntax_error},
-    error::{SqlError, codes},
     parse::{MysqlClauses, key::KeyOption, search::array_cast},
-    types::{Computed, SqlType},
 };
 
 /// The name of the generated key of a table without a primary key.

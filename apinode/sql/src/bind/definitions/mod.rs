@@ -25,14 +25,12 @@ pub mod index;
 pub(super) mod key;
 pub(crate) mod partition_change;
 pub(crate) mod partition_values;
-#[doc(hidden)]
 pub mod portable_partitions;
 pub(super) mod program_statement;
 pub(super) mod rename;
 pub(super) mod retention;
 pub(crate) mod search_index;
 pub(super) mod storage;
-#[doc(hidden)]
 pub mod table_text;
 pub(super) mod view_definition;
 pub(super) mod view_statement;

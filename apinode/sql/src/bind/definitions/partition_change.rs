@@ -3,6 +3,11 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use sqlparser::ast;
+use twofold_expr::{
+    declared::type_text,
+    error::{SqlError, codes},
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{Purge, TableDef},
     format::ClusterVersion,
@@ -20,13 +25,10 @@ use crate::{
         expressions::names::same_name,
         writes::partition_rows::{condition_of, partitions_of, unknown_partition},
     },
-    error::{SqlError, codes},
     parse::logical_partitions::{
         LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme,
     },
     privilege::Privilege,
-    types::type_text,
-    value::Datum,
 };
 
 /// What the runner does with a table's rows when its partitions change. Conditions are SQL text.

@@ -2,21 +2,23 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::store::stored_value,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::catalog::{ColumnDef, TableDef};
 
 use crate::{
     bind::{Binder, expressions::names::same_name},
-    budget::Kept,
-    error::{SqlError, codes},
-    expression::store::stored_value,
     parse::{
         logical_partitions::{LogicalPartitions, MAXVALUE, Partition},
         parse_expression,
         text::quoted,
     },
     session::Session,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The values of a partition in the form in which they compare. `None` is MAXVALUE.

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, FunctionArg, FunctionArgExpr, UnaryOperator};
+use twofold_expr::types::SqlType;
 use twofold_proto::catalog::TableDef;
 
 use super::{check_text::unnested, define::find_column};
-use crate::{
-    parse::{
-        logical_partitions::{LogicalPartitions, Partition, Scheme},
-        parse_expression,
-        text::quoted,
-    },
-    types::SqlType,
+use crate::parse::{
+    logical_partitions::{LogicalPartitions, Partition, Scheme},
+    parse_expression,
+    text::quoted,
 };
 
 const KEYS_MAX: usize = 16;
@@ -116,8 +114,10 @@ impl Inspector<'_> {
                     SqlType::Text(_) | SqlType::Blob(_) | SqlType::Json => return None,
                     SqlType::Char(length) | SqlType::Varchar(length) => {
                         let column = &self.table.columns[usize::from(*self.columns.last()?)];
-                        let charset = crate::collator::charset(column.collator).name;
-                        length * crate::charset::Charset::from_name(charset).map_or(4, |it| it.char_bytes())
+                        let charset = twofold_expr::collator::charset(column.collator).name;
+                        length
+                            * twofold_expr::charset::Charset::from_name(charset)
+                                .map_or(4, |it| it.char_bytes())
                     }
                     SqlType::Binary(length) | SqlType::Varbinary(length) => length,
                     _ => 8,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twofold_expr::error::{SqlError, codes as common};
 use twofold_proto::{
     catalog::Purpose,
     format::ClusterVersion,
@@ -17,7 +18,6 @@ use crate::{
         tree::{Show, Statement},
         wrong_object,
     },
-    error::{SqlError, codes as common},
     information::programs::{create_row, is_definer, is_visible},
     parse::program::{Characteristics, Definition, ProgramName, TriggerClauses},
     privilege::{Privilege, privilege_needed},

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use sqlparser::ast;
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     redefine::{Redefinition, ViewRename},
     sql_view::SqlView,
@@ -10,7 +11,6 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, Define, TableName},
-    error::{SqlError, codes},
     privilege::Privilege,
 };
 

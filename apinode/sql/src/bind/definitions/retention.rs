@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
+use twofold_expr::{
+    budget::Kept,
+    error::{Code, SqlError, codes},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{catalog::TableDef, schema::Schema};
 
 use super::{define::find_column, partition_values::key_column};
 use crate::{
     bind::{Binder, TableName, expressions::names::Names, tree::BoundTable},
-    budget::Kept,
-    error::{Code, SqlError, codes},
     parse::{expiry::Expiry, logical_partitions::LogicalPartitions, parse_expression},
     privilege::Privilege,
     rewrite::local_time::localized,
-    types::SqlType,
-    value::Datum,
 };
 
 pub(in crate::bind) fn error<T>(code: Code, text: impl Into<String>) -> Result<T, SqlError> {

@@ -1,16 +1,17 @@
 //! The definitions of full-text, multi-valued, vector and spatial indexes.
 
+use twofold_expr::{
+    declared::{Computed, Declared},
+    error::{SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, PartOptions, TableDef},
     search::{ELEMENTS_TYPE, Method},
 };
 
 use super::key::checked_prefix;
-use crate::{
-    bind::refuse,
-    error::{SqlError, codes},
-    types::{Computed, Declared, SqlType},
-};
+use crate::bind::refuse;
 
 /// Checks the columns of a search index, and returns their prefix lengths.
 pub(super) fn checked_prefixes(

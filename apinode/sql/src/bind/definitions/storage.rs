@@ -1,6 +1,7 @@
 //! The options STORAGE and DURABILITY of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
 
 use sqlparser::ast;
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     Durability,
     catalog::{Purpose, TableDef},
@@ -10,7 +11,6 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, TableAlteration, TableName, refuse},
-    error::SqlError,
     parse::{alter::Clause, column::Attribute, define::DURABILITY},
 };
 

@@ -1,5 +1,11 @@
 //! SHOW CREATE TABLE, in parts that keep the definitions from which they were printed.
 
+use twofold_expr::{
+    collator,
+    declared::{Declared, type_text},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, IndexMethod, TableDef},
     collation::Collator,
@@ -16,11 +22,8 @@ use super::{
     },
 };
 use crate::{
-    collator,
     information::ENGINE,
     parse::text::{DURABILITY_COMMENT, GLOBAL_INDEX, TTL_COMMENT, quoted},
-    types::{Declared, SqlType, type_text},
-    value::Datum,
 };
 
 /// The parts of a table's definition, in the order in which they are printed.

@@ -9,6 +9,7 @@ use std::{
 };
 
 use sqlparser::ast;
+use twofold_expr::{collator, expression::tree::Expr};
 use twofold_proto::sql_view::SqlView;
 
 use super::{
@@ -22,8 +23,6 @@ use crate::{
         expressions::names::{Names, same_name},
         tree::{Made, Source},
     },
-    collator,
-    expression::tree::Expr,
     parse::{
         Parsed,
         view::{CheckOption, parse_query},
@@ -149,8 +148,7 @@ impl Binder<'_> {
     }
 
     /// The text for `information_schema.views`, followed by the check option.
-    #[doc(hidden)]
-    pub fn view_definition(&self, name: &TableName, view: &SqlView) -> String {
+    pub(crate) fn view_definition(&self, name: &TableName, view: &SqlView) -> String {
         self.trusting_definers(|| self.canonical_query(name, view, Style::Definition)).map_or_else(
             || view.query.clone(),
             |(query, _)| query + CheckOption::split(&view.query).1.map_or("", CheckOption::clause),

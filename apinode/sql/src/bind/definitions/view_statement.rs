@@ -1,6 +1,10 @@
 //! Statements about views: CREATE, ALTER, DROP and SHOW CREATE VIEW.
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator,
+    error::{SqlError, codes},
+};
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
 
 use super::{define::check_name, view_text::Style};
@@ -12,8 +16,6 @@ use crate::{
         queries::view::definer,
         tree::{Show, Statement},
     },
-    collator,
-    error::{SqlError, codes},
     information::views::create_statement,
     parse::{
         text::quoted,

@@ -3,6 +3,7 @@
 use sqlparser::ast::{
     self, BinaryOperator as Op, Expr as Ast, JoinConstraint, JoinOperator, SetExpr, UnaryOperator, Value,
 };
+use twofold_expr::{error::SqlError, types::SqlType};
 
 use super::{
     check_text::{Printer, comparison, string, unnested},
@@ -15,9 +16,7 @@ use crate::{
         expressions::{data_type::cast_type, names::unwrapped},
         queries::json_table,
     },
-    error::SqlError,
     parse::{Parsed, Syntax, text::quoted},
-    types::SqlType,
 };
 
 /// Further functions that MySQL prints as a synonym.

@@ -5,20 +5,23 @@
 
 use std::rc::Rc;
 
-use twofold_expr::program::RowCheck;
+use twofold_expr::{
+    declared::Computed,
+    error::SqlError,
+    expression::{Unary, tree::Expr},
+    program::RowCheck,
+    time_zone::TimeZone,
+    types::SqlType,
+};
 use twofold_proto::constraint::CheckState;
 
 use crate::{
     bind::{Binder, expressions::names::Names, queries::from::From, table::rows, tree::BoundTable},
-    error::SqlError,
-    expression::{Unary, tree::Expr},
     parse::parse_expression,
     rewrite::{
         conditions::contains,
         local_time::{localized, parses_dates},
     },
-    time_zone::TimeZone,
-    types::{Computed, SqlType},
 };
 
 /// The most parts of a VIRTUAL column's expression, with those of the others that it reads.

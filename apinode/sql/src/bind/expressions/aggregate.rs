@@ -1,19 +1,21 @@
 //! Aggregates, GROUPING() and ANY_VALUE().
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause};
-use twofold_expr::{group::aggregate::Concat, key::rounded_to_scale};
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::{SqlError, codes},
+    expression::{Conversion, Function, tree::Expr},
+    group::aggregate::{Aggregate, Concat},
+    key::rounded_to_scale,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use super::names::{AGGREGATES, GROUPINGS, Names, ORDER_BY};
-use crate::{
-    bind::{
-        AggregateKind, Binder, constant, syntax_error,
-        tree::{Aggregate, Given, Output},
-    },
-    error::{SqlError, codes},
-    expression::{Conversion, Function, tree::Expr},
-    types::SqlType,
-    value::Datum,
+use crate::bind::{
+    Binder, constant, syntax_error,
+    tree::{Given, Output},
 };
 
 /// The most arguments of GROUPING(). Each is a bit of its result, which is a BIGINT.

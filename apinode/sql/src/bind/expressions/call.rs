@@ -1,14 +1,8 @@
 //! Function calls.
 
 use sqlparser::ast::{self, Expr as Ast};
-use twofold_proto::{collation::Collation, format::ClusterVersion};
-
-use super::{
-    collate::strings_of, comparison::Construct, json, names::Names, time_call::timed,
-    window::is_window_function,
-};
-use crate::{
-    bind::{AggregateKind, Binder, constant, syntax_error},
+use twofold_expr::{
+    aggregate::AggregateKind,
     charset::Charset,
     collator::{self, Derivation},
     error::{SqlError, codes},
@@ -19,10 +13,19 @@ use crate::{
         tree::Expr,
         typing,
     },
-    session::VERSION,
     temporal,
     types::SqlType,
     value::Datum,
+};
+use twofold_proto::{collation::Collation, format::ClusterVersion};
+
+use super::{
+    collate::strings_of, comparison::Construct, json, names::Names, time_call::timed,
+    window::is_window_function,
+};
+use crate::{
+    bind::{Binder, constant, syntax_error},
+    session::VERSION,
 };
 
 impl Binder<'_> {

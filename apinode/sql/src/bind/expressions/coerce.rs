@@ -4,6 +4,16 @@
 //! DATETIME(3) prints three digits, and `0x41` is either 65 or `A`. The binder makes these conversions explicit, so that
 //! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
 
+use twofold_expr::{
+    collator::Derivation,
+    declared::NumberFormat,
+    error::SqlError,
+    expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
+    sql_mode::SqlMode,
+    temporal,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use super::{
@@ -11,19 +21,10 @@ use super::{
     local::{stored_member, variable_slot},
     names::Names,
 };
-use crate::{
-    bind::{
-        Binder, constant,
-        tree::BoundTable,
-        writes::assign::{copied_column, takes_bytes},
-    },
-    collator::Derivation,
-    error::SqlError,
-    expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
-    sql_mode::SqlMode,
-    temporal,
-    types::{NumberFormat, SqlType},
-    value::Datum,
+use crate::bind::{
+    Binder, constant,
+    tree::BoundTable,
+    writes::assign::{copied_column, takes_bytes},
 };
 
 /// Converts `value`, which holds the given column, to its position in the ENUM's list, or to the bits of a SET's members.

@@ -1,18 +1,6 @@
 //! By which collation texts of a statement compare.
 
-use twofold_proto::collation::{Collation, Collator, Repertoire};
-
-use super::{
-    local::result_collator,
-    names::{AGGREGATES, Names},
-    subquery::Given,
-    variable::variable_collator,
-};
-use crate::{
-    bind::{
-        Binder, WINDOWS,
-        tree::{Made, Rows, Select, Source, What, WindowFunction},
-    },
+use twofold_expr::{
     charset::{Charset, Encoding},
     collator::{Derivation, binary_of, illegal},
     error::SqlError,
@@ -22,6 +10,18 @@ use crate::{
         tree::Expr,
     },
     types::SqlType,
+};
+use twofold_proto::collation::{Collation, Collator, Repertoire};
+
+use super::{
+    local::result_collator,
+    names::{AGGREGATES, Names},
+    subquery::Given,
+    variable::variable_collator,
+};
+use crate::bind::{
+    Binder, WINDOWS,
+    tree::{Made, Rows, Select, Source, What, WindowFunction},
 };
 
 impl Select {

@@ -11,15 +11,16 @@
 //! | a number and anything | exact numbers if both are exact or temporal, otherwise DOUBLE |
 //! | two strings | by their collation; by bytes if one is binary |
 
-use super::names::Names;
-use crate::{
-    bind::Binder,
+use twofold_expr::{
     error::SqlError,
     expression::{Binary, Conversion, Function, Unary, tree::Expr},
     temporal_input::date_from_text,
     types::SqlType,
     value::Datum,
 };
+
+use super::names::Names;
+use crate::bind::Binder;
 
 /// The size of an operand whose temporary copies, one for each item of a list, need no limit.
 const CHEAP_COPY_MAX: usize = 64;

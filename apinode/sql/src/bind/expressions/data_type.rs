@@ -1,17 +1,16 @@
 //! The names of types, in column definitions and in CAST.
 
 use sqlparser::ast::{self, DataType};
-use twofold_expr::declared::list_type;
+use twofold_expr::{
+    decimal::SCALE_MAX,
+    declared::{Declared, NumberFormat, list_type},
+    error::{SqlError, codes},
+    types::SqlType,
+    wide::PRECISION_MAX,
+};
 use twofold_proto::{
     catalog::{DeclaredType, GeometryType},
     limits::ROW_BYTES_MAX,
-};
-
-use crate::{
-    decimal::SCALE_MAX,
-    error::{SqlError, codes},
-    types::{Declared, NumberFormat, SqlType},
-    wide::PRECISION_MAX,
 };
 
 /// Members of an ENUM.

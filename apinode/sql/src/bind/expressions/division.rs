@@ -1,12 +1,13 @@
 //! `div_precision_increment`. Evaluation always adds the default digits to a quotient, so other values change its operands or type.
 
-use crate::{
-    bind::{Binder, constant},
+use twofold_expr::{
     decimal::Decimal,
     expression::{Binary, Conversion, Function, tree::Expr, typing::decimal_type},
     types::SqlType,
     value::Datum,
 };
+
+use crate::bind::{Binder, constant};
 
 const DEFAULT_DIGITS: u8 = 4;
 

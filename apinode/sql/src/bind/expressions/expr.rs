@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
+use twofold_expr::{
+    collator,
+    error::{SqlError, codes},
+    expression::{Binary, Conversion, Function, Unary, tree::Expr, typing},
+    sql_mode::SqlMode,
+    types::SqlType,
+    value::Datum,
+};
 
 use super::{comparison::Construct, data_type::cast_type, names::Names, subquery::Answer};
 use crate::{
     bind::{Binder, constant},
-    collator,
-    error::{SqlError, codes},
-    expression::{Binary, Conversion, Function, Unary, tree::Expr, typing},
     parse::{in_list::unpacked, search::array_cast},
-    sql_mode::SqlMode,
-    types::SqlType,
-    value::Datum,
 };
 
 impl Binder<'_> {

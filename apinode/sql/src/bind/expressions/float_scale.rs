@@ -3,17 +3,23 @@
 
 use std::cell::Cell;
 
+use twofold_expr::{
+    aggregate::AggregateKind,
+    declared::NumberFormat,
+    error::SqlError,
+    expression::{Binary, Context, Conversion, Function, Unary, tree::Expr},
+    group::aggregate::Aggregate,
+    types::{NOT_FIXED, SqlType},
+    value::Datum,
+};
+
 use super::names::{AGGREGATES, Names};
 use crate::{
     bind::{
-        AggregateKind, Binder, GROUP_ANSWERS, WINDOWS, constant,
-        tree::{Aggregate, Given, Made, Part, Rows, Select, Source, What, Window, WindowFunction},
+        Binder, GROUP_ANSWERS, WINDOWS, constant,
+        tree::{Given, Made, Part, Rows, Select, Source, What, Window, WindowFunction},
     },
-    error::SqlError,
-    expression::{Binary, Context, Conversion, Function, Unary, tree::Expr},
     rewrite::conditions::contains,
-    types::{NOT_FIXED, NumberFormat, SqlType},
-    value::Datum,
 };
 
 /// The digits that a division adds: MySQL's default `div_precision_increment`.

@@ -1,13 +1,13 @@
 //! Recognizes spatial values, which expressions hold as binary strings.
 
-use twofold_proto::catalog::{DeclaredType, GeometryType};
-
-use super::names::Names;
-use crate::{
-    bind::tree::{Given, Made, Rows, Select, Source, What},
+use twofold_expr::{
     expression::{Function, named_function::NamedFunction, tree::Expr},
     types::SqlType,
 };
+use twofold_proto::catalog::{DeclaredType, GeometryType};
+
+use super::names::Names;
+use crate::bind::tree::{Given, Made, Rows, Select, Source, What};
 
 /// `is_leaf` decides for columns and the answers of subqueries.
 fn is_geometry(expr: &Expr, is_leaf: &dyn Fn(&Expr) -> bool) -> bool {

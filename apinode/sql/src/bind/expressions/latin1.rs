@@ -3,11 +3,7 @@
 //! Statements and parameters are converted to UTF-8 on arrival. Where one of their strings is stored in or combined with a binary
 //! string, it has to be the client's bytes again: drivers send binary values as plain strings.
 
-use twofold_proto::collation::Repertoire;
-
-use super::names::Names;
-use crate::{
-    bind::{Binder, constant},
+use twofold_expr::{
     budget::Kept,
     charset::Charset,
     collator::Derivation,
@@ -15,6 +11,10 @@ use crate::{
     expression::{Context, Function, tree::Expr},
     value::Datum,
 };
+use twofold_proto::collation::Repertoire;
+
+use super::names::Names;
+use crate::bind::{Binder, constant};
 
 impl Binder<'_> {
     /// An operand whose bytes matter.

@@ -1,17 +1,19 @@
 //! Literals.
 
 use sqlparser::ast::{self, DataType, Expr as Ast};
+use twofold_expr::{
+    charset::Charset,
+    error::{SqlError, codes},
+    expression::{Conversion, string::unhex, tree::Expr},
+    temporal, temporal_input,
+    types::SqlType,
+    value::Datum,
+};
 
 use super::names::Names;
 use crate::{
     bind::{Binder, constant},
-    charset::Charset,
-    error::{SqlError, codes},
-    expression::{Conversion, function::unhex, tree::Expr},
     parse::number::checked_number,
-    temporal, temporal_input,
-    types::SqlType,
-    value::Datum,
 };
 
 impl Binder<'_> {

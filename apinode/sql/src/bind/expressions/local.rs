@@ -1,18 +1,20 @@
 //! The variables of stored programs: their declared types, and their use in statements.
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::SqlError,
+    expression::{Conversion, tree::Expr},
+    types::SqlType,
+};
 use twofold_proto::{catalog::ColumnDef, collation::Collator};
 
 use super::{names::Names, variable::variable_collator};
 use crate::{
     bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
-    collator::Derivation,
-    error::SqlError,
-    expression::{Conversion, tree::Expr},
     parse::{Syntax, VariableName, parse_in, text},
     program::{CLOCK_SLOT, Locals, Program, Variable},
     session::{Identity, Session},
-    types::SqlType,
 };
 
 /// The column that a variable with this name and declared type behaves like.
@@ -39,7 +41,7 @@ pub(crate) fn variable_column(
 
 impl Variable {
     /// The type that expressions give its values. An ENUM gets its numbers from [`Expr::member_number`].
-    pub fn value_type(&self) -> SqlType {
+    pub(crate) fn value_type(&self) -> SqlType {
         match self.sql_type {
             SqlType::Enum(length) => SqlType::Varchar(length),
             other => other,

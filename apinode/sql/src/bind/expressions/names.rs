@@ -13,23 +13,24 @@
 use std::{cell::RefCell, collections::BTreeSet, fmt::Display};
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    group::aggregate::Aggregate,
+    types::SqlType,
+};
 
 use super::{
     aggregate::misplaced_aggregate,
     subquery::{Frame, Given},
 };
-use crate::{
-    bind::{
-        Binder, GROUP_ANSWERS, WINDOWS,
-        queries::{
-            from::{From, Source},
-            with::With,
-        },
-        tree::{Aggregate, BoundTable, Output},
+use crate::bind::{
+    Binder, GROUP_ANSWERS, WINDOWS,
+    queries::{
+        from::{From, Source},
+        with::With,
     },
-    error::{SqlError, codes},
-    expression::tree::Expr,
-    types::SqlType,
+    tree::{BoundTable, Output},
 };
 
 /// Where aggregates are numbered from among the columns of an input, until it is known how rows are grouped.

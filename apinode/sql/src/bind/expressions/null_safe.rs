@@ -1,10 +1,13 @@
 //! Lets `<=>` use keys and indexes where it selects the same rows as `=`.
 
+use twofold_expr::{
+    expression::{Binary, tree::Expr},
+    value::Datum,
+};
+
 use crate::{
     bind::tree::{Item, Source},
-    expression::{Binary, tree::Expr},
     rewrite::conditions::map_operands,
-    value::Datum,
 };
 
 /// Replaces `<=>` by `=` in the conjuncts of a WHERE clause if one side cannot be NULL. The result is then NULL instead of false

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    bind::Binder,
+use twofold_expr::{
     expression::{Conversion, convert::exact_number, datum_type, tree::Expr, typing},
     temporal,
     temporal_input::{date_from_number, date_from_text},
     types::SqlType,
     value::Datum,
 };
+
+use crate::bind::Binder;
 
 /// The types that a bound statement assumes for the values of its placeholders; `None` if it was bound without values.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -42,7 +43,7 @@ enum Reading {
 
 impl PlaceholderTypes {
     /// Whether the statement can run with these values.
-    pub fn hold_for(&self, values: &[Datum]) -> bool {
+    pub(crate) fn hold_for(&self, values: &[Datum]) -> bool {
         self.0
             .iter()
             .all(|(of, assumed)| values.get(of.index).map(|value| type_of(value, of.reading)) == *assumed)
@@ -120,7 +121,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The types that the bound statement relies on.
-    pub fn placeholder_types(self) -> PlaceholderTypes {
+    pub(crate) fn placeholder_types(self) -> PlaceholderTypes {
         self.placeholder_types.into_inner()
     }
 

@@ -6,18 +6,18 @@ use std::{
 };
 
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
-
-use super::{expr::operand_columns, latin1::is_from_client, names::Names, subquery::Frame};
-use crate::{
-    bind::{
-        Answer, Binder, constant,
-        tree::{Given, Output, Select},
-    },
+use twofold_expr::{
     collator::Derivation,
     error::SqlError,
     expression::{Binary, Function, Unary, tree::Expr},
     types::SqlType,
     value::Datum,
+};
+
+use super::{expr::operand_columns, latin1::is_from_client, names::Names, subquery::Frame};
+use crate::bind::{
+    Answer, Binder, constant,
+    tree::{Given, Output, Select},
 };
 
 /// Which rows of the subquery of `row IN (…)` are looked for.

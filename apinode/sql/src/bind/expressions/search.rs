@@ -2,12 +2,18 @@
 
 use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
+    collator::Derivation,
+    error::{SqlError, codes},
     expression::{
+        Function,
         json::elements::{ELEMENTS, HAS_ELEMENTS, WANTED_ELEMENTS},
         named_function::NamedFunction,
+        tree::Expr,
         vector::metric_named,
     },
     search::{EXPANDED, MATCH, SEARCH, Syntax},
+    types::SqlType,
+    value::Datum,
 };
 use twofold_proto::search::{Method, words::Tokenizer};
 
@@ -18,13 +24,8 @@ use crate::{
         definitions::expression_index::INDEX_CLAUSE,
         tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
     },
-    collator::Derivation,
-    error::{SqlError, codes},
-    expression::{Function, tree::Expr},
     parse::search::MatchMode,
     rewrite::conditions::contains,
-    types::SqlType,
-    value::Datum,
 };
 
 fn wrong_arguments(function: &str) -> SqlError {

@@ -7,18 +7,7 @@
 use std::cell::{Cell, RefCell};
 
 use sqlparser::ast;
-use twofold_proto::collation::Collator;
-
-use super::{
-    expr::operand_columns,
-    names::{Names, uses_window},
-};
-use crate::{
-    bind::{
-        Binder,
-        queries::select::Select,
-        tree::{From, Item, Window},
-    },
+use twofold_expr::{
     error::SqlError,
     expression::{
         Binary,
@@ -26,6 +15,17 @@ use crate::{
     },
     types::SqlType,
     value::Datum,
+};
+use twofold_proto::collation::Collator;
+
+use super::{
+    expr::operand_columns,
+    names::{Names, uses_window},
+};
+use crate::bind::{
+    Binder,
+    queries::select::Select,
+    tree::{From, Item, Window},
 };
 
 /// Where the answers of subqueries in ON are numbered from, until the width of FROM is known.

@@ -1,16 +1,18 @@
 //! Calls of date and time functions that have their own syntax, or that depend on the session's time zone.
 
 use sqlparser::ast::{self, Expr as Ast};
+use twofold_expr::{
+    error::SqlError,
+    expression::{Conversion, Function, function::Repeated, tree::Expr},
+    interval::{self, Compound, Unit},
+    types::SqlType,
+    value::Datum,
+};
 
 use super::{call::wrong_count, names::Names};
 use crate::{
     bind::{Binder, constant, syntax_error},
-    error::SqlError,
-    expression::{Conversion, Function, function::Repeated, tree::Expr},
-    interval::{self, Compound, Unit},
     session::Locale,
-    types::SqlType,
-    value::Datum,
 };
 
 impl Binder<'_> {

@@ -1,18 +1,18 @@
 //! GET_LOCK and its relatives. [`user_lock`] explains how statements wait for them.
 
 use sqlparser::ast::{self, Expr as Ast};
+use twofold_expr::{
+    error::SqlError,
+    expression::{Function, tree::Expr, user_lock},
+};
 
 use super::{
     call::{position, wrong_count},
     names::Names,
 };
-use crate::{
-    bind::{
-        Binder,
-        tree::{Given, Select, Statement},
-    },
-    error::SqlError,
-    expression::{Function, tree::Expr, user_lock},
+use crate::bind::{
+    Binder,
+    tree::{Given, Select, Statement},
 };
 
 impl Binder<'_> {

@@ -1,17 +1,19 @@
 //! User variables in expressions.
 
 use sqlparser::ast::Expr as Ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::SqlError,
+    expression::{Conversion, Function, datum_type, tree::Expr, variable::UserValue},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use super::names::Names;
 use crate::{
     bind::{Binder, constant, queries::delivery::variable_value},
-    collator::Derivation,
-    error::SqlError,
-    expression::{Conversion, Function, datum_type, tree::Expr, variable::UserValue},
     parse::VariableName,
-    types::SqlType,
-    value::Datum,
 };
 
 /// The type of a variable that holds text, or nothing yet.

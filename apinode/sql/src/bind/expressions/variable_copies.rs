@@ -5,12 +5,13 @@ use std::{
     rc::Rc,
 };
 
-use crate::{
-    bind::Binder,
+use twofold_expr::{
     budget::{Allowance, Kept},
     error::SqlError,
     expression::variable::BYTES_MAX,
 };
+
+use crate::bind::Binder;
 
 /// The copies that exist during planning, besides the bound statement's: the lowered plan, the clone that is optimized, and the result.
 const PLANNING_COPIES: usize = 3;

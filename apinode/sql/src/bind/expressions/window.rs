@@ -1,21 +1,20 @@
 //! Window functions.
 
 use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::{SqlError, codes},
+    expression::{tree::Expr, typing},
+    group::aggregate::Aggregate,
+    types::SqlType,
+    value::Datum,
+};
 
 use super::{
     names::{Names, same_name, unwrapped},
     window_frame::WindowFrame,
 };
-use crate::{
-    bind::{
-        AggregateKind, Binder, WINDOWS, refuse, syntax_error,
-        tree::{Aggregate, Order},
-    },
-    error::{SqlError, codes},
-    expression::{tree::Expr, typing},
-    types::SqlType,
-    value::Datum,
-};
+use crate::bind::{Binder, WINDOWS, refuse, syntax_error, tree::Order};
 
 /// The most windows of a query that differ in PARTITION BY or ORDER BY. Each needs a sort of its own.
 const ORDERINGS_MAX: usize = 32;
@@ -118,7 +117,7 @@ impl WindowFunction {
 
 impl Window {
     /// Calls `visit` with each expression that reads the input row.
-    pub fn each_expr_mut(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
+    pub(crate) fn each_expr_mut(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
         self.partition
             .iter_mut()
             .chain(self.order.iter_mut().map(|order| &mut order.expr))

@@ -1,18 +1,18 @@
 //! The ROWS and RANGE clauses of windows.
 
 use sqlparser::ast::{self, Expr as Ast, WindowFrameBound, WindowFrameUnits};
-
-use super::{
-    names::Names,
-    window::{Definition, whole_number},
-};
-use crate::{
-    bind::{Binder, constant, syntax_error, tree::Order},
+use twofold_expr::{
     error::{Code, SqlError, codes},
     expression::{Binary, Conversion, convert::exact_number, tree::Expr, typing},
     types::SqlType,
     value::Datum,
 };
+
+use super::{
+    names::Names,
+    window::{Definition, whole_number},
+};
+use crate::bind::{Binder, constant, syntax_error, tree::Order};
 
 /// The rows of a partition that a function reads for the current row. Both bounds are inclusive.
 #[derive(Clone, PartialEq, Debug)]

@@ -1,13 +1,15 @@
 //! CHECKSUM TABLE, as a query. A sum does not depend on the order of the rows, and so not on their placement.
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Level,
+    types::SqlType,
+};
 
 use crate::{
     bind::{Binder, tree::Statement},
-    error::{SqlError, codes},
-    expression::Level,
     parse::{parse, text::quoted},
-    types::SqlType,
 };
 
 impl Binder<'_> {

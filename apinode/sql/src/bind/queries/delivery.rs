@@ -1,17 +1,20 @@
 //! Queries whose rows are not simply sent: SQL_CALC_FOUND_ROWS, SELECT … INTO, and SET with subqueries.
 
 use sqlparser::ast;
-use twofold_expr::search::MATCH;
-
-use crate::{
-    bind::{
-        AggregateKind, Binder,
-        expressions::{local::stored_member, names::Names, subquery::Frame},
-        tree::{From, Output, Select, Setting, Statement},
-    },
+use twofold_expr::{
+    aggregate::AggregateKind,
     collator::Derivation,
     error::{SqlError, codes},
     expression::{Function, tree::Expr},
+    search::MATCH,
+};
+
+use crate::{
+    bind::{
+        Binder,
+        expressions::{local::stored_member, names::Names, subquery::Frame},
+        tree::{From, Output, Select, Setting, Statement},
+    },
     parse::{Syntax, VariableName},
 };
 

@@ -2,11 +2,10 @@
 
 use std::{borrow::Cow, cell::Cell, collections::BTreeSet};
 
+use twofold_expr::expression::{Binary, Unary, tree::Expr};
+
 use super::from::{From, Item, Made, Rows, Source, What};
-use crate::{
-    bind::tree::Select,
-    expression::{Binary, Unary, tree::Expr},
-};
+use crate::bind::tree::Select;
 
 /// How often one check follows the conditions of derived tables. Without a limit, nested ones would take exponential time.
 const DERIVED_STEPS_MAX: usize = 64;

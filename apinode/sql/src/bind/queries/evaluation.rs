@@ -5,12 +5,11 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use crate::{
-    bind::{
-        AggregateKind, Binder,
-        tree::{Aggregate, Made, Rows, Select, Source, What},
-    },
-    expression::tree::Expr,
+use twofold_expr::{aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Aggregate};
+
+use crate::bind::{
+    Binder,
+    tree::{Made, Rows, Select, Source, What},
 };
 
 /// The number of references to a common table expression, which they all share.

@@ -4,10 +4,9 @@
 
 use std::cell::Cell;
 
-use crate::{
-    bind::Binder,
-    error::{SqlError, codes},
-};
+use twofold_expr::error::{SqlError, codes};
+
+use crate::bind::Binder;
 
 /// The total size of all copies, in expression nodes.
 const SIZE_MAX: usize = 1 << 20;

@@ -3,6 +3,12 @@
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::{SqlError, codes},
+    expression::{Binary, json::JsonTable, tree::Expr},
+    types::SqlType,
+};
 use twofold_proto::{collation::Collation, message::WhenLocked};
 
 use super::{
@@ -20,14 +26,10 @@ use crate::{
         tree::{BoundTable, Evaluation},
         writes::partition_rows::selection_of,
     },
-    collator::Derivation,
-    error::{SqlError, codes},
-    expression::{Binary, json::JsonTable, tree::Expr},
     information::DATABASE,
     privilege::Privilege,
     redis::RedisSource,
     system::table::SystemTable,
-    types::SqlType,
 };
 
 /// Sources of a FROM.
@@ -346,7 +348,7 @@ pub enum Item {
 
 impl Item {
     /// Calls with all sources within.
-    pub fn each_source(&self, call: &mut dyn FnMut(usize)) {
+    pub(crate) fn each_source(&self, call: &mut dyn FnMut(usize)) {
         match self {
             Item::Source(source) => call(*source),
             Item::Left { items, .. } => items.iter().for_each(|item| item.each_source(call)),
@@ -390,13 +392,13 @@ impl From {
     }
 
     /// The source of a column of joined rows, and its place there.
-    pub fn source_of(&self, column: usize) -> Option<(&Source, usize)> {
+    pub(crate) fn source_of(&self, column: usize) -> Option<(&Source, usize)> {
         let source = self.sources.iter().find(|source| source.range().contains(&column))?;
         Some((source, column - source.offset))
     }
 
     /// The one table, if there is nothing else.
-    pub fn only_table(&self) -> Option<&BoundTable> {
+    pub(crate) fn only_table(&self) -> Option<&BoundTable> {
         match &self.sources[..] {
             [source] => source.table(),
             _ => None,

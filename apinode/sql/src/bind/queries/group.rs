@@ -2,22 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use twofold_expr::{
+    aggregate::AggregateKind,
+    error::{SqlError, codes},
+    expression::{Binary, tree::Expr},
+    group::aggregate::Aggregate,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::collation::Collator;
 
 use super::dependence::{column, determined_by};
-use crate::{
-    bind::{
-        AggregateKind, GROUP_ANSWERS, ROLLUP_LEVEL, WINDOWS, constant,
-        expressions::{
-            names::{AGGREGATES, GROUPINGS, uses_aggregate, uses_window},
-            subquery::Frame,
-        },
-        tree::{Aggregate, Apply, From, Group, Output, Select},
+use crate::bind::{
+    GROUP_ANSWERS, ROLLUP_LEVEL, WINDOWS, constant,
+    expressions::{
+        names::{AGGREGATES, GROUPINGS, uses_aggregate, uses_window},
+        subquery::Frame,
     },
-    error::{SqlError, codes},
-    expression::{Binary, tree::Expr},
-    types::SqlType,
-    value::Datum,
+    tree::{Apply, From, Group, Output, Select},
 };
 
 /// Turns a query over joined rows into one over these groups. The first `filter_answers` applied subqueries belong to FROM and

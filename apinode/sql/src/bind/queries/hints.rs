@@ -1,11 +1,9 @@
 //! USE, FORCE and IGNORE INDEX.
 
 use sqlparser::ast::{self, TableIndexHintForClause, TableIndexHintType};
+use twofold_expr::error::{SqlError, codes};
 
-use crate::{
-    bind::{IndexHints, tree::Source},
-    error::{SqlError, codes},
-};
+use crate::bind::{IndexHints, tree::Source};
 
 /// The hints of the table reference from which `source` was bound.
 pub(in crate::bind) fn index_hints(

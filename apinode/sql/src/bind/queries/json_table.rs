@@ -3,6 +3,16 @@
 use std::sync::Arc;
 
 use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
+use twofold_expr::{
+    collator::Derivation,
+    error::{SqlError, codes},
+    expression::{
+        Context,
+        json::{JsonColumn, JsonTable, ValueColumn},
+    },
+    types::SqlType,
+    value::Datum,
+};
 
 use crate::{
     bind::{
@@ -12,15 +22,7 @@ use crate::{
         syntax_error,
         tree::{Made, What},
     },
-    collator::Derivation,
-    error::{SqlError, codes},
-    expression::{
-        Context,
-        json::{JsonColumn, JsonTable, ValueColumn},
-    },
     parse::{query_of_table, text::quoted},
-    types::SqlType,
-    value::Datum,
 };
 
 impl Binder<'_> {
@@ -65,7 +67,8 @@ impl Binder<'_> {
                         .each_ref()
                         .map(|name| Some(name.as_ref()?.0.first()?.as_ident()?.value.clone()));
                     let collator = CharsetClauses { charset, collation }.resolve(self.session)?;
-                    let collator = collator.filter(|own| crate::collator::charset(*own).name == "utf8mb4");
+                    let collator =
+                        collator.filter(|own| twofold_expr::collator::charset(*own).name == "utf8mb4");
                     let other =
                         || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
                     all.push(Derivation::Implicit(collator.ok_or_else(other)?));

@@ -1,6 +1,7 @@
 //! Locking clauses and LOCK TABLES.
 
 use sqlparser::ast;
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::message::WhenLocked;
 
 use crate::{
@@ -8,7 +9,6 @@ use crate::{
         Binder, Lock, TableName, Transaction, identifiers,
         tree::{BoundTable, Given, Made, Rows, Select, Source, What},
     },
-    error::{SqlError, codes},
     parse::flush::Flush,
     privilege::Privilege,
 };

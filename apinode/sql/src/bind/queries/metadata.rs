@@ -1,15 +1,19 @@
 //! The column definitions of a query's result: type, origin, keys and nullability.
 
-use crate::{
-    bind::{
-        AggregateKind, WINDOWS,
-        expressions::float_scale::{computed_format, is_float},
-        tree::{BoundTable, Item, Made, Output, Rows, Select, Source, What, WindowFunction},
-    },
+use twofold_expr::{
+    aggregate::AggregateKind,
     collator::Derivation,
     expression::{Binary, Conversion, Function, Unary, tree::Expr},
     types::SqlType,
     value::Datum,
+};
+
+use crate::{
+    bind::{
+        WINDOWS,
+        expressions::float_scale::{computed_format, is_float},
+        tree::{BoundTable, Item, Made, Output, Rows, Select, Source, What, WindowFunction},
+    },
     wire::{
         flag,
         result::{Details, Origin, ResultColumn},
@@ -138,7 +142,7 @@ impl Select {
     }
 
     /// Whether MySQL would merge this query into the enclosing one, if it were a derived table.
-    pub fn is_mergeable(&self) -> bool {
+    pub(crate) fn is_mergeable(&self) -> bool {
         self.group.is_none()
             && self.windows.is_empty()
             && self.distinct.is_none()

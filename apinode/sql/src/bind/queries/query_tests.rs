@@ -1,12 +1,11 @@
 //! The bound forms of queries, where results alone do not show them. tests/sql/cases has the results and the errors.
 
-use crate::{
-    bind::{
-        tests::{bind, number, refused},
-        tree::{Apply, Made, Part, Rows, Select, Statement, What},
-        *,
-    },
-    expression::tree::Expr,
+use twofold_expr::expression::tree::Expr;
+
+use crate::bind::{
+    tests::{bind, number, refused},
+    tree::{Apply, Made, Part, Rows, Select, Statement, What},
+    *,
 };
 
 fn select(query: &str) -> Select {

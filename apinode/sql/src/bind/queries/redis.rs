@@ -1,5 +1,6 @@
 //! Binds the relations that show Redis data.
 
+use twofold_expr::{error::SqlError, types::SqlType};
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 use twofold_redis::layout::{DATABASES, check_tables, heads_name, pages_name};
 
@@ -10,11 +11,9 @@ use crate::{
         refuse,
         tree::{BoundTable, Made, What},
     },
-    error::SqlError,
     privilege::{Privilege, Privileges},
     redis::{DATABASE, Database, PREFIX, RedisSource, Relation, WITH_EXPIRY},
     row_expiry,
-    types::SqlType,
 };
 
 impl Binder<'_> {

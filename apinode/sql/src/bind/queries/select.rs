@@ -3,6 +3,14 @@
 use std::cell::RefCell;
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::{Code, SqlError, codes},
+    expression::tree::Expr,
+    group::aggregate::Aggregate,
+    sql_mode::SqlMode,
+    value::Datum,
+};
 use twofold_proto::{collation::Collator, operation::LockMode};
 
 use super::{
@@ -20,13 +28,8 @@ use crate::{
             window::check_named_count,
         },
         refuse,
-        tree::{Aggregate, Delivery, Window},
+        tree::{Delivery, Window},
     },
-    collator::Derivation,
-    error::{Code, SqlError, codes},
-    expression::tree::Expr,
-    sql_mode::SqlMode,
-    value::Datum,
     wire::result::ResultColumn,
 };
 

@@ -3,26 +3,26 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::{SqlError, codes},
+    expression::{common_type, tree::Expr},
+    types::SqlType,
+};
 use twofold_proto::{collation::Collator, message::WhenLocked};
 
 use super::{
     from::{From, Made, Part, Rows, SetOperation, Source, What},
     select::{Lock, Select, aggregate_in_order},
 };
-use crate::{
-    bind::{
-        Binder,
-        expressions::{
-            names::{Names, ORDER_BY},
-            subquery::Frame,
-        },
-        refuse, syntax_error,
-        tree::{BoundTable, Given, Output},
+use crate::bind::{
+    Binder,
+    expressions::{
+        names::{Names, ORDER_BY},
+        subquery::Frame,
     },
-    collator::Derivation,
-    error::{SqlError, codes},
-    expression::{common_type, tree::Expr},
-    types::SqlType,
+    refuse, syntax_error,
+    tree::{BoundTable, Given, Output},
 };
 
 /// An operand of a chain of set operations.

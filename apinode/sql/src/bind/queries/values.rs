@@ -1,16 +1,14 @@
 //! VALUES as a query.
 
 use sqlparser::ast;
+use twofold_expr::error::{SqlError, codes};
 
 use super::{expansion::QUERY_SIZE, select::check_width};
-use crate::{
-    bind::{
-        Binder, SetOperation,
-        expressions::{names::Names, subquery::Frame},
-        tree::{From, Made, Output, Part, Select},
-        value_count,
-    },
-    error::{SqlError, codes},
+use crate::bind::{
+    Binder, SetOperation,
+    expressions::{names::Names, subquery::Frame},
+    tree::{From, Made, Output, Part, Select},
+    value_count,
 };
 
 /// The rows of one VALUES. Each is planned as a query.

@@ -12,6 +12,14 @@ use sqlparser::{
     ast,
     tokenizer::{Token, TokenWithSpan},
 };
+use twofold_expr::{
+    charset::Encoding,
+    declared::Declared,
+    error::{SqlError, codes},
+    expression::stored_call::CallingView,
+    sql_mode::SqlMode,
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
     sql_view::SqlView,
@@ -28,9 +36,6 @@ use crate::{
         expressions::names::Names,
         tree::{From, Made, Output, Source, What},
     },
-    charset::Encoding,
-    error::{SqlError, codes},
-    expression::stored_call::CallingView,
     parse::{
         Parsed, Syntax,
         text::quoted,
@@ -38,8 +43,6 @@ use crate::{
     },
     privilege::Privilege,
     session::Session,
-    sql_mode::SqlMode,
-    types::{Declared, SqlType},
 };
 
 /// Bytes of the view queries that one statement parses. Views that use another twice grow exponentially.
@@ -72,13 +75,12 @@ impl<'a> Views<'a> {
     }
 
     /// The definers whose privileges were unknown. After error 1356, binding may succeed with them.
-    pub fn missing_definers(&self) -> Vec<Account> {
+    pub(crate) fn missing_definers(&self) -> Vec<Account> {
         self.missing.borrow().iter().cloned().collect()
     }
 
     /// Whether a stored function is called within a DEFINER view, and could pass on what that view reads.
-    #[doc(hidden)]
-    pub fn calls_functions(&self) -> bool {
+    pub(crate) fn calls_functions(&self) -> bool {
         self.calls_functions.get()
     }
 
@@ -390,7 +392,6 @@ fn is_unrestricted(account: &Account) -> bool {
 }
 
 /// The error that a statement reports when a function fails in the query of a view.
-#[doc(hidden)]
 pub fn error_in_view(view: &CallingView, error: SqlError) -> SqlError {
     match error.code {
         // An error of a data node makes the statement repeat or roll back.

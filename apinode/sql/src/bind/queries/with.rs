@@ -6,20 +6,20 @@ use std::{
 };
 
 use sqlparser::ast;
-
-use super::union::{Operand, check_widths, made_of};
-use crate::{
-    bind::{
-        Binder, SetOperation,
-        expressions::names::Names,
-        refuse,
-        tree::{Item, Made, Part, Recursive, References, Rows, Select, Source, What},
-    },
+use twofold_expr::{
     collator::Derivation,
     error::{Code, SqlError, codes},
     expression::{Conversion, tree::Expr},
     types::SqlType,
     value::Datum,
+};
+
+use super::union::{Operand, check_widths, made_of};
+use crate::bind::{
+    Binder, SetOperation,
+    expressions::names::Names,
+    refuse,
+    tree::{Item, Made, Part, Recursive, References, Rows, Select, Source, What},
 };
 
 /// The visible part of a WITH clause.

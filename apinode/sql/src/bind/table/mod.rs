@@ -4,15 +4,11 @@ pub mod rows;
 
 use std::sync::Arc;
 
+use twofold_expr::{declared::Declared, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
 use twofold_proto::schema::Schema;
 
 use super::{TableName, Triggers};
-use crate::{
-    expression::tree::Expr,
-    rewrite::{json_text::normalized, local_time::localized},
-    time_zone::TimeZone,
-    types::{Declared, SqlType},
-};
+use crate::rewrite::{json_text::normalized, local_time::localized};
 
 /// A table that a statement uses.
 #[derive(Clone, PartialEq, Debug)]
@@ -96,7 +92,7 @@ impl BoundTable {
     }
 
     /// The columns that a statement means when it lists none: all but the hidden and the invisible ones.
-    pub fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.columns.len()).filter(|&column| self.is_visible(column))
     }
 

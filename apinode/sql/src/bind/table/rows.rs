@@ -1,28 +1,28 @@
 //! Rows: from what the cluster answers, and as it keeps them.
 
-#[doc(inline)]
-pub use twofold_expr::defaults::{clock_for, current_time};
-use twofold_expr::{defaults::Omitted, expression::json::normalize_column};
+use twofold_expr::{
+    declared::{Computed, Declared},
+    defaults::{Omitted, clock_for, current_time},
+    error::{SqlError, codes},
+    expression::{
+        Context,
+        json::normalize_column,
+        store::{stored_value, value_for_missing},
+        tree::Expr,
+    },
+    time_zone::TimeZone,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::ColumnDef,
-    operation::ResultRef,
+    result::ResultRef,
     row::{RowRef, encode_row},
     value::{Value, ValueRef},
     wire::Reader,
 };
 
-use crate::{
-    bind::tree::{Apply, BoundTable, Select},
-    error::{SqlError, codes},
-    expression::{
-        Context,
-        store::{stored_value, value_for_missing},
-        tree::Expr,
-    },
-    time_zone::TimeZone,
-    types::{Computed, Declared, SqlType},
-    value::Datum,
-};
+use crate::bind::tree::BoundTable;
 
 /// The columns of the table that are read for these expressions, ascending.
 pub fn needed<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Vec<u16> {
@@ -33,21 +33,6 @@ pub fn needed<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Vec<u16> {
     columns.sort_unstable();
     columns.dedup();
     columns
-}
-
-/// The columns of joined rows that a SELECT reads behind its filter.
-pub fn needed_by(select: &Select) -> Vec<u16> {
-    let applied = select.applied.iter().flat_map(Apply::inputs);
-    match &select.group {
-        Some(group) => {
-            let arguments = group.aggregates.iter().filter_map(|aggregate| aggregate.argument.as_ref());
-            needed(group.keys.iter().chain(arguments).chain(applied))
-        }
-        None => {
-            let output = select.output.iter().map(|output| &output.expr);
-            needed(output.chain(select.order.iter().map(|order| &order.expr)).chain(applied))
-        }
-    }
 }
 
 /// A row of the table, with those columns that were asked for.
@@ -107,7 +92,7 @@ pub(crate) fn missing_default(column: &ColumnDef) -> SqlError {
 }
 
 /// Error 3105.
-pub fn generated_value(table: &BoundTable, column: usize) -> SqlError {
+pub(crate) fn generated_value(table: &BoundTable, column: usize) -> SqlError {
     let (column, table) = (&table.schema.column(column).name, &table.name.table);
     let text =
         format!("The value specified for generated column '{column}' in table '{table}' is not allowed.");
@@ -243,7 +228,7 @@ pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)
 }
 
 /// The row's values as expressions know them.
-pub fn datums(table: &BoundTable, values: &[ValueRef<'_>]) -> Vec<Datum> {
+pub(crate) fn datums(table: &BoundTable, values: &[ValueRef<'_>]) -> Vec<Datum> {
     let columns = table.schema.def().columns.iter().zip(&table.columns);
     let datum = |(value, (column, declared)): (&ValueRef<'_>, (&ColumnDef, &Declared))| {
         Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)

@@ -1,5 +1,10 @@
 //! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
 
+use twofold_expr::{
+    collator::Derivation,
+    expression::{Function, store::POSITION_ZERO, tree::Expr},
+    types::SqlType,
+};
 use twofold_proto::{catalog::DeclaredType, collation::Repertoire};
 
 use crate::{
@@ -15,10 +20,7 @@ use crate::{
         },
         tree::{BoundTable, Conflict, From, Given, Made, NewRows, Select, Statement, What},
     },
-    collator::Derivation,
-    expression::{Function, store::POSITION_ZERO, tree::Expr},
     rewrite::local_time::localized,
-    types::SqlType,
 };
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {

@@ -1,6 +1,14 @@
 //! LOAD DATA LOCAL INFILE, as an INSERT whose rows a [`Loader`] computes from the fields of each line.
 
 use sqlparser::ast;
+use twofold_expr::{
+    charset::Charset,
+    collator::Derivation,
+    error::{SqlError, codes},
+    expression::{Context, Conversion, Level, tree::Expr},
+    types::SqlType,
+    value::Datum,
+};
 
 use super::write::{column, refuse_reading};
 use crate::{
@@ -13,17 +21,11 @@ use crate::{
             Statement, What,
         },
     },
-    charset::Charset,
-    collator::Derivation,
     delimited::{Format, Line},
-    error::{SqlError, codes},
-    expression::{Context, Conversion, Level, tree::Expr},
     file_charset::FileCharset,
     loader::{Assigned, Loader, Usage, Variable},
     parse::{load::LoadData, rows::PlainRows},
     privilege::{Privilege, Privileges},
-    types::SqlType,
-    value::Datum,
 };
 
 /// The type of a field.
@@ -140,8 +142,7 @@ impl Binder<'_> {
     }
 
     /// The rules of the LOAD DATA that has been bound.
-    #[doc(hidden)]
-    pub fn take_loader(&self) -> Option<Box<Loader>> {
+    pub(crate) fn take_loader(&self) -> Option<Box<Loader>> {
         self.loader.take()
     }
 

@@ -1,6 +1,7 @@
 //! UPDATE and DELETE of joined tables.
 
 use sqlparser::ast;
+use twofold_expr::error::{SqlError, codes};
 
 use super::{
     partition_rows::selection_in,
@@ -13,7 +14,6 @@ use crate::{
         identifiers,
         tree::{BoundTable, From, Modify, Select, Source, Statement, Target},
     },
-    error::{SqlError, codes},
     privilege::Privilege,
 };
 

@@ -3,7 +3,12 @@
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use sqlparser::ast;
-use twofold_expr::program::RowCheck;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{function::Repeated, tree::Expr},
+    program::RowCheck,
+    types::SqlType,
+};
 use twofold_proto::{
     catalog::{Coverage, Purge, TableDef},
     format::ClusterVersion,
@@ -19,11 +24,8 @@ use crate::{
         queries::delivery::first_select,
         tree::{BoundTable, Rows, Source},
     },
-    error::{SqlError, codes},
-    expression::{function::Repeated, tree::Expr},
     parse::{Syntax, logical_partitions::LogicalPartitions, parse, view::parse_query},
     session::{Duty, Session},
-    types::SqlType,
 };
 
 /// The longest condition that the catalog keeps for data nodes.

@@ -2,7 +2,14 @@
 
 use std::sync::Arc;
 
-use twofold_expr::defaults::{Omitted, clock_for, current_time, updated_columns};
+use twofold_expr::{
+    budget::Kept,
+    declared::Declared,
+    defaults::{Omitted, clock_for, current_time, updated_columns},
+    error::SqlError,
+    expression::function::{Generators, Host},
+    time_zone::TimeZone,
+};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
     schema::Schema,
@@ -11,13 +18,8 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, TableName, table::rows, tree::BoundTable},
-    budget::Kept,
-    error::SqlError,
-    expression::function::{Generators, Host},
     parse::parse,
     session::Session,
-    time_zone::TimeZone,
-    types::Declared,
 };
 
 /// The values that SQL would supply for one table at one moment, in one time zone.

@@ -4,6 +4,11 @@
 //! sources that they name. The SELECT carries the latter as further items of its list.
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::tree::Expr,
+    types::SqlType,
+};
 
 use super::write::{reads, refuse_generated, refuse_reading};
 use crate::{
@@ -16,10 +21,7 @@ use crate::{
         refuse, syntax_error,
         tree::{BoundTable, From, Given, NewRows, Output, Rows, Select, Source},
     },
-    error::{SqlError, codes},
-    expression::tree::Expr,
     rewrite::conditions::contains,
-    types::SqlType,
 };
 
 type Assignments = Vec<(usize, Option<Expr>)>;

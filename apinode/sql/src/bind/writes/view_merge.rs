@@ -1,12 +1,12 @@
 //! Merges views into one query on their tables, so that a statement can write those tables.
 
+use twofold_expr::{error::SqlError, expression::tree::Expr};
+
 use crate::{
     bind::{
         Binder, TableName,
         tree::{Given, Item, Made, Rows, Select, What},
     },
-    error::SqlError,
-    expression::tree::Expr,
     parse::view::CheckOption,
 };
 

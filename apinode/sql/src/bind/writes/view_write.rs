@@ -6,6 +6,11 @@
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use sqlparser::ast;
+use twofold_expr::{
+    collator::Derivation,
+    error::{SqlError, codes},
+    expression::tree::Expr,
+};
 use twofold_proto::{
     format::ClusterVersion,
     schema::{Column, ColumnType, Schema, Table},
@@ -31,9 +36,6 @@ use crate::{
             What,
         },
     },
-    collator::Derivation,
-    error::{SqlError, codes},
-    expression::tree::Expr,
     privilege::{Privilege, Privileges},
 };
 

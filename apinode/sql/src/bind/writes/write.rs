@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use sqlparser::ast;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Conversion, tree::Expr},
+    types::SqlType,
+};
 
 use super::{modify::not_updatable, partition_rows::selection_of, upsert::name_new_row};
 use crate::{
@@ -14,12 +19,9 @@ use crate::{
         table::rows,
         tree::{Apply, BoundTable, From, Given, Order, Select, Statement},
     },
-    error::{SqlError, codes},
-    expression::{Conversion, tree::Expr},
     parse::rows::PlainRows,
     privilege::{Privilege, Privileges},
     row_expiry,
-    types::SqlType,
 };
 
 /// What comes of a row whose key is there already.
@@ -63,7 +65,7 @@ pub struct Insert {
 
 impl Insert {
     /// Whether it lists exactly one row.
-    pub fn is_single_row(&self) -> bool {
+    pub(crate) fn is_single_row(&self) -> bool {
         matches!(&self.source, NewRows::Rows(rows) if rows.len() + self.more.count() == 1)
     }
 }

@@ -2,16 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use twofold_expr::{
+    declared::Computed,
+    error::SqlError,
+    expression::{Context, tree::Expr},
+    time_zone::TimeZone,
+};
 use twofold_proto::{schema::Schema, value::ValueRef};
 
 use crate::{
     bind::{Binder, TableName, table::rows, tree::BoundTable},
-    error::SqlError,
-    expression::{Context, tree::Expr},
     parse::parse,
     session::{Identity, Session},
-    time_zone::TimeZone,
-    types::Computed,
 };
 
 /// The offsets that time zones have, in quarters of an hour.

@@ -2,22 +2,23 @@
 //!
 //! MySQL's ALTER TABLE has rules of its own. Above all, a number reaches a string, ENUM, SET or date as the text that it displayed.
 
-use twofold_expr::expression::json::normal_input;
-use twofold_proto::{catalog::ColumnDef, collation::Repertoire, value::Value};
-
-use crate::{
-    bind::{table::rows, tree::BoundTable},
+use twofold_expr::{
     charset::Charset,
     collator,
+    declared::Declared,
+    defaults::current_time,
     error::{SqlError, codes},
     expression::{
         Context,
+        json::normal_input,
         store::{implicit_value, position, stored_value},
     },
-    rewrite::json_text,
-    types::{Declared, SqlType},
+    types::SqlType,
     value::{Datum, split_number},
 };
+use twofold_proto::{catalog::ColumnDef, collation::Repertoire, value::Value};
+
+use crate::{bind::tree::BoundTable, rewrite::json_text};
 
 /// A column before or after the change.
 #[derive(Clone, Copy)]
@@ -124,7 +125,7 @@ impl Change<'_> {
             return Err(SqlError::new(codes::INVALID_NULL, "Invalid use of NULL value"));
         }
         if matches!(to, SqlType::Timestamp(_)) && self.context.ignore.get() {
-            return Ok(rows::current_time(self.now, to));
+            return Ok(current_time(self.now, to));
         }
         self.truncated()?;
         implicit_value(self.to.column, to, self.context)

@@ -1,9 +1,20 @@
 //! Turns the rows of a table into writes to its shadow.
 
+use twofold_expr::{
+    defaults::clock_for,
+    error::SqlError,
+    expression::{
+        Context,
+        store::{stored_value, value_for_missing},
+        tree::Expr,
+    },
+    value::Datum,
+};
 use twofold_proto::{
     error::Error,
     key::encode_key,
-    operation::{BodyRef, Columns, Operation, OperationKind, Projection, ResultRef},
+    operation::{BodyRef, Columns, Operation, OperationKind, Projection},
+    result::ResultRef,
     time::ClusterTime,
     value::{Value, ValueRef},
     wire::Reader,
@@ -16,13 +27,6 @@ use crate::{
         table::rows,
         tree::{ColumnSource, Conversion},
     },
-    error::SqlError,
-    expression::{
-        Context,
-        store::{stored_value, value_for_missing},
-        tree::Expr,
-    },
-    value::Datum,
 };
 
 /// A row of the old table.
@@ -191,8 +195,7 @@ impl<'a> Converter<'a> {
                 // Keys from the counter are larger, so the rows keep their order.
                 ColumnSource::Added if new.columns[column].is_hidden => Some(Value::UInt(self.rows as u64)),
                 ColumnSource::Added => {
-                    match rows::default(new, column, rows::clock_for(sql_type, self.now, &context.time_zone))
-                    {
+                    match rows::default(new, column, clock_for(sql_type, self.now, &context.time_zone)) {
                         Err(_) if definition.initial.is_some() => definition.initial.clone(),
                         Err(error) => Some(value_for_missing(error, definition, sql_type, context)?),
                         Ok(value) => value,

@@ -2,18 +2,14 @@
 
 use std::{collections::VecDeque, mem::take};
 
-use twofold_expr::{batch::Batch, key};
+use twofold_expr::{batch::Batch, budget::Kept, error::SqlError, expression::tree::Expr, key, value::Datum};
 
 use crate::{
     bind::tree::Window,
-    budget::Kept,
-    error::SqlError,
     exec::{
         Env,
         spill::{Block, SpillFile, block_bytes, reserve},
     },
-    expression::tree::Expr,
-    value::Datum,
 };
 
 /// The rows that are read between two pauses.

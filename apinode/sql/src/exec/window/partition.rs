@@ -2,12 +2,12 @@
 
 use std::cmp::Ordering;
 
+use twofold_expr::{error::SqlError, value::Datum};
+
 use super::buffer::{Boundary, Buffer};
 use crate::{
     bind::tree::{FrameBound, Order, Window},
-    error::SqlError,
     exec::Env,
-    value::Datum,
 };
 
 /// Why a value of the current row was not computed.

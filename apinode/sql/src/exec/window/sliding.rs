@@ -6,16 +6,15 @@
 
 use std::ops::Range;
 
-use twofold_expr::group::RunningAggregate;
-
-use super::buffer::Buffer;
-use crate::{
-    bind::tree::Aggregate,
+use twofold_expr::{
     budget::{Kept, size},
     error::SqlError,
-    exec::Env,
+    group::{RunningAggregate, aggregate::Aggregate},
     value::Datum,
 };
+
+use super::buffer::Buffer;
+use crate::exec::Env;
 
 /// Suffixes are computed at intervals of this many rows, and those in between only when the frame's start gets there. This
 /// bounds the memory of a large front.

@@ -1,7 +1,8 @@
 //! The structure of a stored program's body. Its SQL statements, expressions and types stay text.
 
+use twofold_expr::error::{SqlError, codes as common};
+
 use crate::{
-    error::{SqlError, codes as common},
     parse::{Parser, Scanner, lexer::Kind},
     program::{codes, condition::Matches},
 };
@@ -116,7 +117,7 @@ impl<'t> Parser<'t> {
             let text = self.until(&["DO"], "a statement")?;
             if self.is("DO") {
                 let text = "Recursion of EVENT DDL statements is forbidden when body is present";
-                return Err(SqlError::new(crate::error::codes::NESTED_EVENT_BODY, text));
+                return Err(SqlError::new(twofold_expr::error::codes::NESTED_EVENT_BODY, text));
             }
             return Ok(Node::Sql(text));
         }

@@ -1,14 +1,13 @@
 //! CREATE PROCEDURE, FUNCTION and TRIGGER, and the characteristics that ALTER changes.
 
+use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
 
 use super::{ProgramName, ProgramSyntax, body::Text};
 use crate::{
     account::Who,
-    error::SqlError,
     parse::{Parsed, Parser, Scanner, Syntax, quoting::Quoting, scanner::string, text},
     program::Mode,
-    sql_mode::SqlMode,
 };
 
 /// The characteristics of a routine. Omitted ones are `None`.

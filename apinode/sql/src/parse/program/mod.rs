@@ -4,6 +4,7 @@ pub(crate) mod body;
 mod definition;
 
 use sqlparser::ast;
+use twofold_expr::{error::SqlError, sql_mode::SqlMode, types::SqlType};
 use twofold_proto::stored_program::ProgramKind;
 
 pub(super) use self::definition::{cut, definition};
@@ -12,14 +13,9 @@ pub use self::{
     definition::{Characteristics, Definition, TriggerClauses},
 };
 use super::{Parse, Parsed, Parser, Scanner, Syntax, VariableName, quoting::Quoting, syntax_error};
-use crate::{
-    error::SqlError,
-    program::{
-        codes,
-        condition::{CONDITION_ITEMS, Matches},
-    },
-    sql_mode::SqlMode,
-    types::SqlType,
+use crate::program::{
+    codes,
+    condition::{CONDITION_ITEMS, Matches},
 };
 
 /// The name of a program or of a trigger's table.
@@ -173,11 +169,9 @@ impl Parser<'_> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use twofold_expr::sql_mode::SqlMode;
 
-    use crate::{
-        parse::{parse, text::split_in},
-        sql_mode::SqlMode,
-    };
+    use crate::parse::{parse, text::split_in};
 
     #[test]
     fn a_definition_ends_with_its_body() {

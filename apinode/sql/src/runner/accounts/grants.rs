@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+};
 use twofold_proto::{
     format::ClusterVersion,
     stored_program::{ProgramKey, ProgramKind},
@@ -14,14 +18,12 @@ use super::{
 use crate::{
     account::{Account, Grants, LOCALHOST, Privilege as Clause, ROOT},
     bind::TableName,
-    error::{SqlError, codes},
-    expression::Context,
     information,
     privilege::{ColumnObject, Level, Object, Privilege, Privileges, privilege_needed},
     program,
     role::AccountClauses,
-    runner::{SYSTEM_DATABASE, Stop, run::Runner},
-    session::Identity,
+    runner::{Stop, run::Runner},
+    session::{Identity, SYSTEM_DATABASE},
     system::table::SystemTable,
 };
 
@@ -102,7 +104,7 @@ pub(super) fn tolerate(error: SqlError, is_tolerated: bool, context: &Context<'_
     if !is_tolerated {
         return Err(error);
     }
-    context.warnings.borrow_mut().push(crate::expression::Level::Warning, error);
+    context.warnings.borrow_mut().push(twofold_expr::expression::Level::Warning, error);
     Ok(())
 }
 

@@ -2,21 +2,23 @@
 //!
 //! A change of memberships first locks the role's row. It therefore cannot miss a concurrent DROP ROLE, or close a cycle unseen.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+    value::Datum,
+};
+
 use super::{
     user::{TABLE, User},
     users::{cannot, check_manageable},
 };
 use crate::{
     account::{Account, LOCALHOST, ROOT, Who},
-    error::{SqlError, codes},
-    expression::Context,
     information::{View, privileges},
     privilege::{Privilege, privilege_needed},
-    role::AccountClauses,
-    role::{RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
+    role::{AccountClauses, RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
     runner::{Stop, run::Runner},
     session::Identity,
-    value::Datum,
 };
 
 impl Runner {

@@ -3,26 +3,27 @@
 use crate::{
     account::{Account, Described, Grants, LOCALHOST, Limits, Options, ROOT},
     bind::PRIMARY,
-    error::SqlError,
     privilege::PartialGrants,
     role::{AccountClauses, RoleChoice, Roles, quoted_account, quoted_accounts},
-    value::Datum,
     wire::password::StoredPassword,
 };
 use std::sync::Arc;
+use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
     schema::{Column, ColumnType, Index, Table},
     value::Value,
 };
 
+/// The table of accounts.
 pub const TABLE: &str = "mysql.user";
 /// What stands between the names of databases in a row. No name has it.
 const BETWEEN: char = '.';
 /// Characters of a user name.
 pub const NAME_MAX: u32 = 32;
 /// Characters of each of the two columns that list grants.
-pub const GRANTS_MAX: u32 = 65_535;
+pub(crate) const GRANTS_MAX: u32 = 65_535;
 
+/// The definition of [`TABLE`].
 pub fn table() -> Table {
     let text = |name: &str, max_chars| Column::new(name, ColumnType::Text { max_chars });
     Table {
@@ -55,21 +56,26 @@ pub fn table() -> Table {
 /// A user.
 #[derive(Clone, PartialEq, Debug)]
 pub struct User {
+    /// Its name and host.
     pub account: Account,
     /// Random, to tell the account from a dropped one of the same name. 0 for `root@localhost` and rows older than the column.
     pub id: u64,
     /// Without one, only trusted clients can log in; see [`User::admits`].
     pub password: Option<StoredPassword>,
+    /// REQUIRE SSL.
     pub require_tls: bool,
     /// A locked account cannot log in. Its open connections stay.
     pub is_locked: bool,
     /// Its own privileges, without those of its roles.
     pub grants: Arc<Grants>,
+    /// The roles that were granted to it.
     pub roles: Roles,
+    /// Its resource limits.
     pub limits: Limits,
 }
 
 impl User {
+    /// An account without a password or privileges.
     pub fn new(account: Account) -> User {
         User {
             account,
@@ -83,10 +89,12 @@ impl User {
         }
     }
 
+    /// `root` at this host, with all privileges.
     pub fn root(host: &str) -> User {
         User { grants: Grants::everything(), ..User::new(Account::new(ROOT, host)) }
     }
 
+    /// Decodes a row of [`TABLE`]; `None` if it is malformed.
     pub fn from_row(name: &str, row: &[Datum]) -> Option<User> {
         let [_, host, password, all, grant_option, require_tls, databases, limits @ ..] = row else {
             return None;
@@ -131,6 +139,7 @@ impl User {
         is_known && (has_tls || !self.require_tls)
     }
 
+    /// Its row in [`TABLE`].
     pub fn row(&self) -> Vec<Datum> {
         let Grants { all, grant_option, databases, partial } = &*self.grants;
         let databases: Vec<&str> = databases.iter().map(String::as_str).collect();

@@ -1,5 +1,11 @@
 //! Statements about users: CREATE USER and the like. They change the rows by which API nodes authenticate clients.
 
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::{Context, Level},
+    value::Datum,
+};
 use twofold_proto::format::ClusterVersion;
 
 use super::{
@@ -8,9 +14,6 @@ use super::{
 };
 use crate::{
     account::{Account, AccountStatement, LOCALHOST, Options, ROOT, Who},
-    budget::Kept,
-    error::{SqlError, codes},
-    expression::{Context, Level},
     parse::parse,
     privilege::{Privilege, privilege_needed},
     role::{AccountClauses, RoleChoice, RoleStatement},
@@ -22,7 +25,6 @@ use crate::{
         show::text_columns,
     },
     session::Identity,
-    value::Datum,
 };
 
 /// All columns that there are: an earlier version may have made the table.

@@ -3,6 +3,12 @@
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use twofold_cluster_client::tables::Awaited;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     constraint::Revision,
@@ -27,15 +33,11 @@ use crate::{
         table_exists,
         writes::partition_rows::record_coverage,
     },
-    error::{SqlError, codes},
-    expression::{Context, Level},
     runner::{
         MEMCACHED_TABLE, Output, Runner, Stop,
         counters::{self, id_max},
         tasks::{Either, first},
     },
-    types::SqlType,
-    value::Datum,
     wire::result::ResultColumn,
 };
 

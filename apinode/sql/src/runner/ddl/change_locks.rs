@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use twofold_cluster_client::request::End;
+use twofold_cluster_client::{request::End, tables::Tables};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     format::ClusterVersion, ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema,
 };
 
 use crate::{
     bind::{AlterMethod, Define, ProgramDefinition, TableName},
-    error::{SqlError, codes},
-    runner::{Tables, run::Runner, table_locks::Gates, transaction::Open},
+    runner::{run::Runner, table_locks::Gates, transaction::Open},
 };
 
 /// Dropping it releases it.

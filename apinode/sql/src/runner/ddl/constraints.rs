@@ -9,6 +9,10 @@ use twofold_cluster_client::{
     request::{Answer, Isolation, Operations, Options, Request},
     scan,
 };
+use twofold_expr::{
+    error::{SqlError, codes},
+    time_zone::TimeZone,
+};
 use twofold_proto::{
     Durability,
     catalog::{IndexDef, TableDef},
@@ -28,10 +32,8 @@ use crate::{
         TableName,
         definitions::constraint::{self, Declaration, Scope, published},
     },
-    error::{SqlError, codes},
     parse::text::quoted,
     runner::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease},
-    time_zone::TimeZone,
 };
 
 /// The name of each constraint, and whether it is a CHECK.

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use twofold_cluster_client::{
     request::{Operations, Options},
-    tables::CREATION_TIMES_TABLE,
+    tables::{CREATION_TIMES_TABLE, Tables},
 };
 use twofold_proto::{
     format::ClusterVersion,
@@ -22,7 +22,7 @@ use super::define::changed;
 use crate::{
     bind::TableName,
     exec::KEYS_AT_ONCE,
-    runner::{Runner, Tables, counters::returned_number},
+    runner::{Runner, counters::returned_number},
 };
 
 const PATIENCE: Duration = Duration::from_secs(1);

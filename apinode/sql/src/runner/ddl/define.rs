@@ -9,10 +9,16 @@ use std::{
 
 use twofold_cluster_client::tables::Awaited;
 use twofold_cluster_client::{
-    request::{Answer, Durability, Operations, Options, Request},
+    request::{Answer, Operations, Options, Request},
     scan,
 };
+use twofold_expr::{
+    collator,
+    error::{SqlError, codes},
+    expression::{Context, Level},
+};
 use twofold_proto::{
+    Durability,
     catalog::{ColumnDef, Purpose, TableDef},
     catalog_delta::CatalogDelta,
     collation::Collator,
@@ -21,7 +27,8 @@ use twofold_proto::{
     key::encode_key,
     message::CatalogChange,
     mysql_replication::DATABASES_TABLE as DATABASES,
-    operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Columns, Operation, OperationKind},
+    result::{ResultCode, ResultRef},
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
     stored_program::ProgramChange,
@@ -40,18 +47,16 @@ use crate::{
         tree::BoundTable,
         writes::partition_rows::record_coverage,
     },
-    collator,
-    error::{SqlError, codes},
     exec::{IndexScan, statement::Compiled},
-    expression::{Context, Level},
     information::DATABASE as INFORMATION,
     privilege::Privilege,
     runner::{
-        Outcome, Output, SYSTEM_DATABASE, Stop, counters,
+        Outcome, Output, Stop, counters,
         handle::Handle,
         programs::check_body,
         run::{Runner, is_own},
     },
+    session::SYSTEM_DATABASE,
     wire::result::Done,
 };
 
@@ -146,7 +151,7 @@ async fn on_database(
 ) -> Result<(ResultCode, Collator), SqlError> {
     let schema = ensure(handle, databases_table).await?;
     let values = [ValueRef::from(name), ValueRef::from(collator::name(collation))];
-    let refused = |refusal: twofold_proto::operation::Refusal| refusal.error(&schema, None);
+    let refused = |refusal: twofold_proto::result::Refusal| refusal.error(&schema, None);
     let mut key = Vec::new();
     encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
     let mut operation = Operation::new(kind, &schema, key).map_err(Error::from)?;

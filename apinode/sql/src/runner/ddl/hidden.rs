@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::{Purpose, TableDef},
     constraint::Constraints,
@@ -26,7 +27,6 @@ use twofold_proto::{
 use super::define::changed;
 use crate::{
     bind::TableName,
-    error::SqlError,
     runner::{
         Runner, Severity, Thread, counters,
         tasks::{Sender, channel},

@@ -5,6 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+    sql_mode::SqlMode,
+};
 use twofold_proto::{
     Durability,
     catalog::{Purge, TableDef},
@@ -15,13 +20,10 @@ use twofold_proto::{
 
 use crate::{
     bind::{AlterMethod, TableAlteration, TableName, definitions::partition_change::PartitionWork},
-    error::{SqlError, codes},
     exec::statement::Compiled,
-    expression::Context,
     parse::text::quoted,
     runner::{Runner, Severity, Stop, scheduler::expiry::BATCH_ROWS},
     session::Duty,
-    sql_mode::SqlMode,
 };
 
 /// The condition for a truncation of every partition. As in MySQL, only that restarts the AUTO_INCREMENT counter.

@@ -2,11 +2,17 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-use twofold_cluster_client::request::{Answer, Failure, Locking, Request, Scope};
+use twofold_cluster_client::request::{Answer, Locking, Request, Scope};
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::Context,
+    sql_mode::SqlMode,
+};
 use twofold_proto::{
     catalog::TableDef,
     constraint::{Constraints, Revision},
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{PartitionId, TableId, TableSet},
     message::{Report, Subject, Swap},
@@ -18,9 +24,7 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, TableName},
-    error::{SqlError, codes},
     exec::{self, DatedSnapshot, Pending, Progress, RebuildHost, Snapshot, backend::Backend},
-    expression::Context,
     parse::parse,
     runner::{
         Severity, Stop, counters,
@@ -28,7 +32,6 @@ use crate::{
         table_locks::{Gates, request_for},
         transaction::{metadata_locks::Encoder, snapshot::OpenSnapshot},
     },
-    sql_mode::SqlMode,
     system::check_room,
 };
 

@@ -7,13 +7,14 @@ use twofold_cluster_client::{
     client::check_restart,
     request::{Answer, Request},
 };
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableSet},
     message::{Outcome, Status},
 };
 
-use crate::{error::SqlError, runner::Runner};
+use crate::runner::Runner;
 
 impl Runner {
     /// Fails if the cluster has restarted since the running statement began.

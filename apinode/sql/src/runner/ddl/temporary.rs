@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use twofold_cluster_client::request::Durability;
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level},
+};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     redefine::Redefinition,
 };
@@ -11,8 +15,6 @@ use twofold_proto::{
 use super::hidden::HiddenTable;
 use crate::{
     bind::{Define, Fill, HiddenCreation, TableName, table_exists},
-    error::{SqlError, codes},
-    expression::{Context, Level},
     parse::{parse_in, text::quoted},
     runner::{Outcome, Output, Runner, Stop},
     wire::result::Done,

@@ -2,6 +2,11 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level},
+    value::Datum,
+};
 use twofold_proto::{catalog::TableDef, error::ErrorCode, message::CatalogChange, sql_view::SqlView};
 
 use super::define::{changed, check_database};
@@ -12,9 +17,7 @@ use crate::{
         tree::{Show, Statement},
         wrong_object,
     },
-    error::{SqlError, codes},
     exec::{Origin, statement::Compiled},
-    expression::{Context, Level},
     information::{self, View},
     parse::{Parsed, parse, text::quoted},
     privilege::Privilege,
@@ -23,7 +26,6 @@ use crate::{
         MEMCACHED_TABLE, Runner,
         programs::{Lookup, no_such_definer},
     },
-    value::Datum,
 };
 
 pub(crate) type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;

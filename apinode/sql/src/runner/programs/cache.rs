@@ -7,17 +7,15 @@ use std::{
     sync::Arc,
 };
 
-use twofold_cluster_client::request::CatalogVersion;
+use twofold_cluster_client::{request::CatalogVersion, tables::Tables};
+use twofold_expr::error::SqlError;
 use twofold_proto::{
     schema::Schema,
     stored_program::{ProgramKey, StoredProgram},
 };
 
 use super::translation::Translated;
-use crate::{
-    bind::Programs, error::SqlError, exec::statement::Compiled, program::Program, runner::Tables,
-    session::BindScope,
-};
+use crate::{bind::Programs, exec::statement::Compiled, program::Program, session::BindScope};
 
 /// Bytes of the definitions whose compiled forms a thread keeps.
 const CACHED_BYTES_MAX: usize = 4 << 20;
@@ -127,14 +125,14 @@ impl<'l> Lookup<'l> {
     }
 
     /// Records that the statement uses the table with this name in the catalog.
-    pub fn note_table(&self, name: &str) {
+    pub(crate) fn note_table(&self, name: &str) {
         if let Some(tables) = &self.tables {
             tables.borrow_mut().push(name.to_owned());
         }
     }
 
     /// See [`Compiled::program_tables`].
-    pub fn program_tables(&self) -> Option<Rc<[String]>> {
+    pub(crate) fn program_tables(&self) -> Option<Rc<[String]>> {
         self.is_used.get().then(|| self.tables.as_ref().map(RefCell::take).unwrap_or_default().into())
     }
 }

@@ -2,6 +2,14 @@
 
 use std::rc::Rc;
 
+use twofold_expr::{
+    error::{SqlError, codes as common},
+    expression::{
+        Context,
+        stored_call::{CallingView, Request},
+    },
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     stored_program::ProgramKey,
@@ -14,16 +22,10 @@ use crate::{
         Receiver, TableName, error_in_view,
         tree::{Call, Statement},
     },
-    error::{SqlError, codes as common},
     exec::{Firing, backend::Backend, statement::Compiled},
-    expression::{
-        Context,
-        stored_call::{CallingView, Request},
-    },
     privilege::{Privilege, Privileges},
     program::{self, Machine, Row, Values, condition},
     runner::{Outcome, Output, Runner, Stop, Writer, output::Collected},
-    value::Datum,
     wire::{
         result::{Done, ResultColumn},
         status,

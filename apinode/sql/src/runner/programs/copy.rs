@@ -1,16 +1,19 @@
 //! FETCH and OUT parameters. Their values are converted while the program runs, because no statement knows both types.
 
+use twofold_expr::{
+    budget::Kept,
+    declared::{Declared, NumberFormat},
+    error::SqlError,
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{catalog::ColumnDef, collation::Repertoire};
 
 use crate::{
     bind::{Binder, TableName},
-    budget::Kept,
-    error::SqlError,
     parse::parse,
     program::Variable,
     runner::{Runner, handle::Handle},
-    types::{Declared, NumberFormat, SqlType},
-    value::Datum,
     wire::result::ResultColumn,
 };
 

@@ -2,17 +2,19 @@
 
 use std::{collections::VecDeque, io};
 
-use twofold_proto::wire::Reader;
-
-use crate::{
+use twofold_expr::{
     batch::Batch,
     budget::{Kept, size},
     codec::{put_batch, read_batch},
     error::{SqlError, codes},
+    value::Datum,
+};
+use twofold_proto::wire::Reader;
+
+use crate::{
     exec::{Pending, TempFile},
     program::Variable,
     runner::{Writer, handle::Handle},
-    value::Datum,
     wire::result::ResultColumn,
 };
 

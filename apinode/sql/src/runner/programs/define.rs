@@ -2,6 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use twofold_expr::{
+    collator,
+    error::SqlError,
+    expression::{Context, Level},
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,
@@ -12,17 +18,13 @@ use twofold_proto::{
 use super::frame::no_such_definer;
 use crate::{
     bind::{ProgramDefinition, TableName, wrong_trigger_database},
-    collator,
-    error::SqlError,
     exec::backend::Backend,
-    expression::{Context, Level},
     information::{View, programs},
     program::{Program, codes},
     runner::{
         Runner,
         ddl::define::{changed, check_database, database_collation},
     },
-    value::Datum,
 };
 
 /// Reports the errors that MySQL finds while it parses a new program, and so without committing the open transaction.
@@ -30,7 +32,7 @@ pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError>
     let ProgramDefinition::Create { program, table, .. } = definition else { return Ok(()) };
     let database_collation = collator::name(collator::DEFAULT).to_owned();
     match Program::compile(Arc::new(StoredProgram { database_collation, ..program.clone() }), table.clone()) {
-        Err(error) if error.code != crate::error::codes::UNKNOWN_COLUMN => Err(error),
+        Err(error) if error.code != twofold_expr::error::codes::UNKNOWN_COLUMN => Err(error),
         _ => Ok(()),
     }
 }

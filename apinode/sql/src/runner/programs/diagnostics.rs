@@ -1,13 +1,16 @@
 //! SIGNAL, RESIGNAL and GET DIAGNOSTICS.
 
-use crate::{
-    bind::tree::{Diagnostics, Signal},
+use twofold_expr::{
     error::SqlError,
     expression::{Context, Level},
-    program::{codes, condition},
-    runner::Runner,
     sql_mode::SqlMode,
     value::Datum,
+};
+
+use crate::{
+    bind::tree::{Diagnostics, Signal},
+    program::{codes, condition},
+    runner::Runner,
 };
 
 impl Runner {

@@ -3,6 +3,14 @@
 use std::rc::Rc;
 
 use twofold_cluster_client::request::CatalogVersion;
+use twofold_expr::{
+    budget::Kept,
+    error::{SqlError, codes as common},
+    expression::{Context, Level, Warnings, tree::Expr},
+    sql_mode::SqlMode,
+    time_zone::TimeZone,
+    value::Datum,
+};
 
 use super::{
     cache::{Binding, Loaded},
@@ -14,11 +22,8 @@ use crate::{
         needs_statement,
         tree::{Setting, Statement},
     },
-    budget::Kept,
     counter::Counter,
-    error::{SqlError, codes as common},
     exec::{backend::Backend, statement::Compiled},
-    expression::{Context, Level, Warnings, tree::Expr},
     program::{self, Machine, Task, Values, codes},
     rewrite::conditions::contains,
     runner::{
@@ -26,9 +31,6 @@ use crate::{
         run::error_warnings, statement::Attempt,
     },
     session::BindScope,
-    sql_mode::SqlMode,
-    time_zone::TimeZone,
-    value::Datum,
 };
 
 /// The instructions between two checks for KILL, for time limits and for the turn of other connections.

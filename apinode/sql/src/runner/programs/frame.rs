@@ -2,6 +2,13 @@
 
 use std::{rc::Rc, sync::Arc};
 
+use twofold_expr::{
+    budget::Kept,
+    charset::Encoding,
+    error::{SqlError, codes as common},
+    expression::Warnings,
+    sql_mode::SqlMode,
+};
 use twofold_proto::{collation::Collator, stored_program::ProgramKind};
 
 use crate::{
@@ -10,16 +17,11 @@ use crate::{
         Transaction,
         tree::{NewRows, Setting, Statement},
     },
-    budget::Kept,
-    charset::Encoding,
-    error::{SqlError, codes as common},
     exec::{Entered, statement::Compiled},
-    expression::Warnings,
     information::programs::definer,
     program::{self, Program, codes, condition::Caught},
     runner::{Runner, table_locks::changed_tables, transaction::Savepoint},
     session::Identity,
-    sql_mode::SqlMode,
 };
 
 /// The stack that the callers of a program may have taken, in bytes. The rest of the thread's 32 MiB suffices for any one statement.

@@ -13,6 +13,8 @@ mod translation;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+use twofold_expr::{budget::Kept, value::Datum};
+
 pub(crate) use self::{
     cache::{Lookup, ProgramCache},
     define::check_body,
@@ -21,10 +23,8 @@ pub(crate) use self::{
 use self::{frame::Frame, remote::Resumed};
 use crate::{
     account::{Account, Grants},
-    budget::Kept,
     program::{Values, condition::Caught},
     session::Identity,
-    value::Datum,
     wire::result::ResultColumn,
 };
 
@@ -44,7 +44,7 @@ pub(crate) struct Invocations {
     /// The parameters that those values come from, if the statement was a CALL.
     pub sources: Vec<std::sync::Arc<crate::program::Variable>>,
     /// The row that the last statement has selected INTO variables of its program.
-    pub selected: Option<Vec<crate::value::Datum>>,
+    pub selected: Option<Vec<twofold_expr::value::Datum>>,
     /// The values that the last CALL has left for its placeholders, each with the placeholder's position.
     pub outputs: Vec<(usize, ResultColumn, Datum)>,
     /// The condition of the handler that the running statement belongs to.

@@ -3,10 +3,14 @@
 
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
-use twofold_cluster_client::request::Failure;
-use twofold_expr::program::routine::{Call, Ending, Frame, Outcome, Run, Settings, Tally};
+use twofold_expr::{
+    error::SqlError,
+    expression::{Level, Warnings},
+    program::routine::{Call, Ending, Frame, Outcome, Run, Settings, Tally},
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     metadata_lock,
     operation::Operation,
@@ -20,9 +24,7 @@ use super::{
 use crate::{
     bind::tree::Statement,
     counter::Counter,
-    error::SqlError,
     exec::{Consistency, statement::Compiled},
-    expression::{Level, Warnings},
     program::{Machine, Values},
     runner::{
         Runner,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::tables::Tables;
+use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
     schema::{Column, ColumnType, Index, Table},
     stored_program::{ProgramChange, ProgramKey, ProgramKind, StoredProgram},
@@ -11,13 +12,11 @@ use twofold_proto::{
 use crate::{
     account::{Account, LOCALHOST},
     bind::{PRIMARY, TableName},
-    error::SqlError,
     event::{self, Event, SECOND, Schedule},
     exec::Pending,
     parse::text::quoted,
     privilege::Privilege,
     runner::{Outcome, Output, Runner, Severity, Source, Stop, Thread, Writer, ddl::define},
-    value::Datum,
     wire::result::ResultColumn,
 };
 

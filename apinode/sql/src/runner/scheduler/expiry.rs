@@ -1,14 +1,16 @@
 //! Deletes the rows whose TTL has passed, with ordinary statements. Indexes, foreign keys, triggers and the change stream therefore
 //! treat them as any other deletion.
 
+use twofold_expr::{
+    error::{Code, SqlError, codes},
+    types::SqlType,
+};
 use twofold_proto::schema::Schema;
 
 use crate::{
     bind::TableName,
-    error::{Code, SqlError, codes},
     parse::expiry::Expiry,
     runner::{Outcome, Runner, Stop, ddl::partitions::qualified},
-    types::SqlType,
 };
 
 /// The rows of one transaction.

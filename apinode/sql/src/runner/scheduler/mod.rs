@@ -10,10 +10,11 @@ mod vectors;
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
+use twofold_expr::value::Datum;
 use twofold_proto::{format::ClusterVersion, ids::TableId, replication::Role, schema::Schema, time::Time};
 
 use super::{Runner, Severity, Stop, Thread};
-use crate::{bind::TableName, value::Datum};
+use crate::bind::TableName;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The least time between two jobs on a table. It is also at least this many times as long as the last one took.
@@ -103,8 +104,12 @@ impl Runner {
                 self.delete_expired(schema, expiry).await?;
             }
             // Another node may have trained it before the lock was free.
-            let current =
-                self.handle().tables().table(&schema.name).map_err(crate::error::SqlError::from)?.clone();
+            let current = self
+                .handle()
+                .tables()
+                .table(&schema.name)
+                .map_err(twofold_expr::error::SqlError::from)?
+                .clone();
             if is_outgrown && self.has_outgrown_centroids(&current).await? {
                 self.train_vector_indexes(&schema.name).await?;
             }

@@ -3,9 +3,14 @@
 use std::sync::Arc;
 
 use twofold_cluster_client::query::{Query, QuerySource};
-use twofold_expr::program::{
-    Reply,
-    tree::{Output, Program},
+use twofold_expr::{
+    error::SqlError,
+    expression::tree::Expr,
+    program::{
+        Reply,
+        tree::{Output, Program},
+    },
+    types::SqlType,
 };
 use twofold_proto::{
     catalog::{IndexDef, IndexRole},
@@ -18,7 +23,7 @@ use twofold_proto::{
 };
 
 use super::kmeans::{Training, shape};
-use crate::{error::SqlError, expression::tree::Expr, runner::Runner, types::SqlType};
+use crate::runner::Runner;
 
 /// The vector indexes of a table that queries know.
 pub(super) fn vector_indexes(schema: &Schema) -> impl Iterator<Item = &SearchIndex> {

@@ -1,13 +1,16 @@
 //! Gathers the rows of `information_schema`.
 
-use crate::{
-    bind::{TableName, with_local_defaults},
+use twofold_expr::{
     error::SqlError,
     expression::{Context, tree::Expr},
+    value::Datum,
+};
+
+use crate::{
+    bind::{TableName, with_local_defaults},
     information::{Catalog, View, performance::Performance, privileges, schemata_row, sizes},
     runner::{counters, run::Runner},
     session::OWN_DATABASE,
-    value::Datum,
 };
 
 impl Runner {

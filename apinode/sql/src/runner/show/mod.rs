@@ -7,27 +7,28 @@ mod system;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use twofold_expr::{
+    collator,
+    error::{SqlError, codes},
+    expression::{Context, Level, pattern::matches_pattern},
+    types::SqlType,
+    value::Datum,
+};
 use twofold_proto::{catalog::TableDef, collation::Collator, schema::Schema};
 
 use super::{
-    SYSTEM_DATABASE, Stop, counters,
+    Stop, counters,
     ddl::define::{check_database, database_collation},
     output::Output,
     run::Runner,
 };
 use crate::{
     bind::{Extras, TableName, create_statement, tree::Show, with_local_defaults},
-    collator,
-    error::{SqlError, codes},
-    expression::{Context, Level, evaluate::matches_pattern},
     information::{self, performance::Performance, privileges::restrict_columns},
     parse::{quoting::Quoting, text::quoted},
     privilege::Privilege,
-    session::GTID_VARIABLES,
-    session::Session,
+    session::{GTID_VARIABLES, SYSTEM_DATABASE, Session},
     system::table::SystemTable,
-    types::SqlType,
-    value::Datum,
     wire::result::ResultColumn,
 };
 
@@ -37,6 +38,7 @@ pub(crate) fn text_columns<const N: usize>(names: [&str; N]) -> Vec<ResultColumn
     names.map(|name| ResultColumn::computed(name, SqlType::Varchar(256))).into()
 }
 
+/// Whether a name matches the LIKE clause of SHOW. Without a clause, every name does.
 pub fn is_like(name: &str, pattern: &Option<String>) -> bool {
     pattern
         .as_ref()

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -16,7 +17,6 @@ use twofold_proto::{
 
 use crate::{
     bind::{TableName, tree::BoundTable, writes::partition_rows::partitions_of},
-    error::SqlError,
     exec::{backend::Backend, table_statistics},
     information::{
         defined_column_rows,
@@ -25,7 +25,6 @@ use crate::{
     row_expiry,
     runner::{ddl::partitions::qualified, run::Runner},
     system::table_usage,
-    value::Datum,
 };
 
 /// Sizes are reused for this many times as long as it took to gather them, so small clusters report nearly current ones.

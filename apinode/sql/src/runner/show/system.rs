@@ -1,19 +1,21 @@
 //! The rows of system tables: what the cluster's client and the data nodes tell, and this process's connections.
 
 use twofold_cluster_client::request::{Answer, Inspected, Request};
+use twofold_expr::{
+    budget::KeptRows,
+    error::SqlError,
+    expression::{Context, Level, tree::Expr},
+    value::Datum,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::Subject,
 };
 
 use crate::{
-    budget::KeptRows,
-    error::SqlError,
-    expression::{Context, Level, tree::Expr},
     privilege::Privilege,
     runner::run::Runner,
     system::{System, Take, lock_waits, table::SystemTable},
-    value::Datum,
 };
 
 impl Runner {

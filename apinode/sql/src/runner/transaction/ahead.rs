@@ -9,15 +9,14 @@ use std::{
     rc::Rc,
 };
 
-use twofold_cluster_client::request::{Answer, Failure, Isolation};
-use twofold_proto::{format::ClusterVersion, ids::TableSet};
+use twofold_cluster_client::request::{Answer, Isolation};
+use twofold_expr::{error::SqlError, expression::Context};
+use twofold_proto::{failure::Failure, format::ClusterVersion, ids::TableSet};
 
 use super::{metadata_locks::WantedTable, open::EarlyHold};
 use crate::{
     bind::{Lock, tree::Statement},
-    error::SqlError,
     exec::{self, Execution, Halt, statement::Compiled},
-    expression::Context,
     runner::{
         handle::{Early, Handle},
         output::{Gate, Output},

@@ -1,5 +1,9 @@
 //! Begins and ends a session's transactions, and the statements within them.
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{Context, Level},
+};
 use twofold_proto::sql_profile::SqlProfile;
 
 use super::{
@@ -8,9 +12,7 @@ use super::{
 };
 use crate::{
     bind::Transaction,
-    error::{SqlError, codes},
     exec::{Entered, Written},
-    expression::{Context, Level},
     runner::{Runner, Stop, table_locks::conflicting_read_lock},
     session::Isolation,
 };

@@ -5,9 +5,14 @@ use std::{
     time::Duration,
 };
 
-use twofold_cluster_client::request::{End, Failure, Locking, Operations};
+use twofold_cluster_client::request::{End, Locking, Operations};
+use twofold_expr::{
+    error::SqlError,
+    expression::{Context, tree::Expr},
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::TableId,
     message::{Optimistic, WhenLocked},
@@ -23,9 +28,7 @@ use crate::{
         Lock,
         tree::{BoundTable, NewRows, Rows, Statement},
     },
-    error::SqlError,
     exec::statement::Compiled,
-    expression::{Context, tree::Expr},
     plan::{Access, Wish, access_path::access, estimate::without_effects},
     runner::{
         Presence,

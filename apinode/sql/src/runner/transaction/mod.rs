@@ -11,8 +11,8 @@ mod send;
 mod serializable;
 pub(super) mod snapshot;
 
-use twofold_cluster_client::request::{Begin, Durability, Failure};
-use twofold_proto::ids::TableId;
+use twofold_cluster_client::request::Begin;
+use twofold_proto::{Durability, failure::Failure, ids::TableId};
 
 pub(super) use self::open::{Open, Savepoint};
 pub use self::{row_session::RowSession, row_write::NewRows};

@@ -8,12 +8,16 @@ use std::{
 };
 
 use twofold_cluster_client::request::{
-    Answer, Begin, Durability, End, Failure, Isolation, Operations, Request, Results, Statement,
-    TransactionToken,
+    Answer, Begin, End, Isolation, Operations, Request, Results, Statement,
 };
-use twofold_expr::program::routine::{Ending, Outcome};
+use twofold_expr::{
+    error::{SqlError, codes},
+    program::routine::{Ending, Outcome},
+};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::{Failure, TransactionToken},
     ids::{Epoch, TableId, ViewNumber},
     message::{Optimistic, TransactionState},
     metadata_lock::{Binding, MetadataRequest},
@@ -30,7 +34,6 @@ use super::{
     snapshot::OpenSnapshot,
 };
 use crate::{
-    error::{SqlError, codes},
     exec::{Locked, LockedRows, Position, Refused, Written},
     runner::handle::{Early, Handle, Name},
     session,
@@ -92,7 +95,7 @@ pub(crate) struct Open {
     /// Whether the data nodes have done more for it than to hold tables.
     has_work: bool,
     /// The catalog when its snapshot was opened.
-    pub(super) snapshot_catalog: Option<Arc<crate::runner::Tables>>,
+    pub(super) snapshot_catalog: Option<Arc<twofold_cluster_client::tables::Tables>>,
     /// The latest system restart before its first scan of the latest rows.
     pub(super) scan_restart: Option<std::num::NonZeroU16>,
     /// When its last statement was answered.

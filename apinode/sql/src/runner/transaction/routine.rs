@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use twofold_cluster_client::request::Failure;
 use twofold_expr::program::routine::Outcome;
 use twofold_proto::{
-    ids::TableId, message::WhenLocked, metadata_lock::Binding, operation::Operation, schema::Schema,
+    failure::Failure, ids::TableId, message::WhenLocked, metadata_lock::Binding, operation::Operation,
+    schema::Schema,
 };
 
 use super::metadata_locks::Encoder;

@@ -4,12 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use twofold_cluster_client::{
     client::DEFAULT_DEADLINE,
-    request::{
-        Answer, Begin, Durability, End, Failure, Isolation, Operations, Options, Request, Results, Statement,
-    },
+    request::{Answer, Begin, End, Isolation, Operations, Options, Request, Results, Statement},
+    tables::Tables,
 };
+use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorClass, ErrorCode},
+    failure::Failure,
     message::TransactionState,
     operation::{Operation, OperationRef},
     schema::Schema,
@@ -21,11 +23,9 @@ use super::{
 };
 use crate::{
     account::Grants,
-    error::SqlError,
     exec::Position,
-    runner::{Runner, Tables, durable::await_safe},
+    runner::{Runner, durable::await_safe},
     session,
-    sql_mode::SqlMode,
 };
 
 /// The pause before an independent write is repeated, after it has lost its transaction.

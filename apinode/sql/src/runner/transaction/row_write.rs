@@ -3,6 +3,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use twofold_cluster_client::request::{End, Results};
+use twofold_expr::{error::SqlError, time_zone::TimeZone, types::SqlType, value::Datum};
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::{CurrentRow, append_row, evaluate, holds},
@@ -10,8 +11,9 @@ use twofold_proto::{
     metadata_lock::Binding,
     operation::{
         Assignment, Assignments, BodyRef, Change, Columns, LockMode, Operation, OperationKind, OperationRef,
-        Projection, Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow,
+        Projection,
     },
+    result::{Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -21,13 +23,9 @@ use twofold_proto::{
 
 use crate::{
     bind::TableName,
-    error::SqlError,
     exec::{Route, backend::Backend},
     parse::text::quoted,
     runner::{Outcome, Output, Runner, Source, Stop, output::Collected},
-    time_zone::TimeZone,
-    types::SqlType,
-    value::Datum,
 };
 
 /// How the inserts and writes that can fire triggers have their rows.

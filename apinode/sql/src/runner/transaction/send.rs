@@ -5,12 +5,13 @@ use std::sync::Arc;
 use super::{metadata_locks::Encoder, open::Open};
 use crate::{
     exec::{KeyRead, LockUse, Route, Snapshot, backend::Backend},
-    expression::Context,
     runner::Runner,
 };
-use twofold_cluster_client::request::{Answer, End, Failure, Isolation, Operations, Request, Results};
+use twofold_cluster_client::request::{Answer, End, Isolation, Operations, Request, Results};
+use twofold_expr::expression::Context;
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     limits::ROW_BYTES_MAX,
     message::WhenLocked,

@@ -1,9 +1,10 @@
 //! Which statements are transactions of their own because the session is SERIALIZABLE or REPEATABLE READ.
 
+use twofold_expr::expression::Context;
+
 use super::metadata_locks::is_by_key;
 use crate::{
     bind::tree::{NewRows, Statement},
-    expression::Context,
     runner::run::{Runner, has_sources},
 };
 

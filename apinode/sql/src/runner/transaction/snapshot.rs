@@ -4,10 +4,12 @@ use std::{rc::Rc, sync::Arc};
 
 use twofold_cluster_client::{
     query::Query,
-    request::{Failure, Operations, Results},
+    request::{Operations, Results},
 };
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{Epoch, TableSet},
     message::Optimistic,
@@ -18,7 +20,6 @@ use twofold_proto::{
 
 use crate::{
     bind::tree::Statement,
-    error::{SqlError, codes},
     exec::{Consistency, IndexScan, Pending, Replies, Snapshot, statement::Compiled},
     runner::{handle::Handle, run::Runner},
     session::Isolation,

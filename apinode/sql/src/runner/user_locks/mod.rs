@@ -9,6 +9,14 @@ mod rows;
 
 use std::{rc::Rc, time::Duration};
 
+use twofold_expr::{
+    error::{SqlError, codes},
+    expression::{
+        Context,
+        user_lock::{Calls, Request},
+    },
+    value::Datum,
+};
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_proto::ids::NodeId;
 
@@ -18,15 +26,7 @@ use self::{
     rows::{LockRows, Owner, Wait},
 };
 use super::{Outcome, Output, Runner, Stop};
-use crate::{
-    error::{SqlError, codes},
-    exec::statement::Compiled,
-    expression::{
-        Context,
-        user_lock::{Calls, Request},
-    },
-    value::Datum,
-};
+use crate::exec::statement::Compiled;
 
 /// The most names that one session can hold.
 const LOCKS_MAX: usize = 1024;

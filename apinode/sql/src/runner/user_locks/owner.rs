@@ -3,6 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
+use twofold_expr::error::SqlError;
 use twofold_stream::lease::lock_name;
 
 use super::{
@@ -10,10 +11,7 @@ use super::{
     rows::{LockRows, Owner},
     unavailable,
 };
-use crate::{
-    error::SqlError,
-    runner::{Runner, handle::Handle},
-};
+use crate::runner::{Runner, handle::Handle};
 
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 

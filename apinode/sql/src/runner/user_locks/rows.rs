@@ -2,12 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_cluster_client::request::{Durability, Operations, Options};
+use twofold_cluster_client::request::{Operations, Options};
+use twofold_expr::error::SqlError;
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
     filter::Comparison,
     key::encode_key,
-    operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Change, Columns, Operation, OperationKind},
+    result::{ResultCode, ResultRef},
     row::encode_row,
     schema::Schema,
     time::ClusterTime,
@@ -16,10 +19,7 @@ use twofold_proto::{
 };
 use twofold_stream::lease::{LOCKS_TABLE, locks_table};
 
-use crate::{
-    error::SqlError,
-    runner::{ddl::define, handle::Handle},
-};
+use crate::runner::{ddl::define, handle::Handle};
 
 /// How long a row lasts after its last write, in cluster time, unless that write asks for longer.
 pub(super) const LEASE: Duration = Duration::from_secs(5);

@@ -5,10 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use twofold_proto::{
     constraint::CascadedRow,
     error::{Error, ErrorCode},
+    failure::{Failure, TransactionToken},
     ids::{Epoch, TableId},
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::TransactionState,
-    operation::{OPERATION_BODY_MAX, OperationKind, OperationRef, Projection, ResultCode},
+    operation::{OPERATION_BODY_MAX, OperationKind, OperationRef, Projection},
+    result::ResultCode,
     schema::Schema,
     time::{Duration, Time},
     wire::Reader,
@@ -17,9 +19,7 @@ use twofold_proto::{
 use super::{parse, port::Port};
 use crate::{
     client::calls::{Terms, Within},
-    request::{
-        Answer, Begin, End, Failure, Operations, Options, Request, Results, Statement, TransactionToken,
-    },
+    request::{Answer, Begin, End, Operations, Options, Request, Results, Statement},
 };
 
 /// How often a job starts its transaction, and the pause before the second attempt. Each further pause is twice as long.

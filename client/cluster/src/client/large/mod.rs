@@ -78,7 +78,6 @@ pub(super) struct Jobs {
 }
 
 /// Creates the evaluator for the expressions of one write.
-#[doc(hidden)]
 pub type Evaluator = fn() -> Box<dyn twofold_proto::evaluate::Expressions>;
 
 impl Jobs {
@@ -154,7 +153,6 @@ pub(super) fn needs_job(operations: &Operations) -> bool {
 
 impl Client {
     /// The client evaluates a write of large values itself. Without an evaluator, it declines one that carries expressions.
-    #[doc(hidden)]
     pub fn set_evaluator(&mut self, evaluator: Option<Evaluator>) {
         self.jobs.evaluator = evaluator;
     }

@@ -7,15 +7,15 @@ use twofold_proto::{
     constraint::CheckState,
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate, evaluate_with},
+    failure::Failure,
     format::ClusterVersion,
     ids::{TableId, TableSet, Version},
     large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     message::{CatalogChange, WhenLocked},
     metadata_lock::{Binding, Intent, NameCheck},
-    operation::{
-        BodyRef, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef, ReturnedRow,
-    },
+    operation::{BodyRef, OperationKind, OperationRef, Projection},
+    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     time::{ClusterTime, Duration},
@@ -25,7 +25,7 @@ use twofold_proto::{
 use super::job::{Job, Via, unexpected};
 use crate::{
     client::calls::Within,
-    request::{Answer, End, Failure, Operations, Request},
+    request::{Answer, End, Operations, Request},
 };
 
 /// Parts in one request, which then costs a worker about as much as the largest row.

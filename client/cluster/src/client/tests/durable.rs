@@ -1,12 +1,13 @@
 //! Durability `disk`.
 
 use twofold_proto::{
+    failure::TransactionToken,
     message::{BEGIN, COMMIT, Outcome, Status, StatusConf, TransactionConf, TransactionState},
     view::Cut,
 };
 
 use super::*;
-use crate::request::{Dependency, Isolation, TransactionToken};
+use crate::request::{Dependency, Isolation};
 
 const ON_DISK: Options =
     Options { durability: Some(Durability::Disk), deadline: None, hint: None, result_bytes: None };

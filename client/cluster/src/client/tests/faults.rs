@@ -19,7 +19,7 @@ use crate::request::{Begin, End, Isolation, Statement};
 enum Said {
     Committed,
     NotApplied,
-    Pending(crate::request::TransactionToken),
+    Pending(twofold_proto::failure::TransactionToken),
 }
 
 /// An answer that a worker holds back.

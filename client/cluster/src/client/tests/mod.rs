@@ -16,6 +16,7 @@ mod transactions;
 
 use twofold_proto::{
     config::{Address, ApiNodeConfig, DataNodeConfig, ManagementNodeConfig},
+    failure::Failure,
     ids::{NodeId, PartitionId, TableId, ViewNumber, WorkerId},
     link::{FRAME_HEADER, FrameHeader, Link, Messages, Received},
     message::{IndependentWrite, Kind, StatusReq, TransactionReq, control, put_control, put_operation_ref},
@@ -27,7 +28,7 @@ use twofold_proto::{
 };
 
 use super::*;
-use crate::request::{Failure, Operations, Results};
+use crate::request::{Operations, Results};
 
 const OWN: Endpoint = Endpoint::new(NodeId(21), WorkerId(0));
 const SESSION: Incarnation = Incarnation(77);

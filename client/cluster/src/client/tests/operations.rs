@@ -2,8 +2,7 @@
 
 use twofold_proto::{
     message::{ScanConf, ScanReq},
-    operation::{ResultCode, ResultHead},
-    result::ReturnedRow,
+    result::{ResultCode, ResultHead, ReturnedRow},
 };
 
 use super::*;

@@ -1,9 +1,12 @@
 //! Commits whose answer is lost or late.
 
-use twofold_proto::message::{Coordinator, Outcome, Status, StatusConf, TransactionConf, TransactionState};
+use twofold_proto::{
+    failure::TransactionToken,
+    message::{Coordinator, Outcome, Status, StatusConf, TransactionConf, TransactionState},
+};
 
 use super::*;
-use crate::request::{Isolation, TransactionToken};
+use crate::request::Isolation;
 
 fn status(net: &mut Net, node: u16, request: u32, status: Status) {
     net.tell(worker(node), Kind::StatusConf, |out| put_control(out, &StatusConf { request, status }));

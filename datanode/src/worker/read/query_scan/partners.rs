@@ -4,6 +4,7 @@ use std::{cell::RefCell, ops::Bound};
 
 use twofold_expr::program::Partners;
 use twofold_proto::{
+    evaluate::CurrentRow,
     ids::{PartitionId, TableId},
     index::EntryRange,
     key::{distribution_hash, encode_key},
@@ -14,8 +15,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 use twofold_storage::{
-    arena::StoredRow, evaluate::CurrentRow, fragment::row_tag, ordered::IndexReader, store::Store,
-    versions::AsOf,
+    arena::StoredRow, fragment::row_tag, ordered::IndexReader, store::Store, versions::AsOf,
 };
 
 use super::{Refusal, cache::Compiled, unusable_index};

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::{
     ids::{Incarnation, TransactionId, Version},
     random::Random,
@@ -10,7 +11,7 @@ use twofold_proto::{
 use super::*;
 use crate::{
     checkers::generate::{Script, Shape, append, key, run, wrote, wrote_if},
-    history::{FinalContent, FinalRow, Handle, Isolation, Outcome},
+    history::{FinalContent, FinalRow, Handle, Outcome},
 };
 
 fn version(epoch: u64) -> Version {

@@ -1,10 +1,11 @@
 use proptest::prelude::*;
+use twofold_cluster_client::request::Isolation;
 use twofold_proto::{ids::Epoch, random::Random};
 
 use super::*;
 use crate::{
     checkers::generate::{Run, Script, Shape, append, key, run, saw, wrote, wrote_if},
-    history::{Isolation, Operation, Outcome},
+    history::{Operation, Outcome},
 };
 
 const ABORTED: Outcome = Outcome::Aborted;

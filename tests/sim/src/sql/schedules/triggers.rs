@@ -5,7 +5,7 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use twofold_apinode::sql::{exec::Pending, runner::Cluster};
+use twofold_sql::{exec::Pending, runner::Cluster};
 
 use super::CHANGE_ODDS;
 use crate::{

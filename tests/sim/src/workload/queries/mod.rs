@@ -5,9 +5,9 @@ mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     query::{StepId, StepLimits, Streams},
-    request::{Answer, Options, Request},
+    request::{Answer, Isolation, Options, Request},
 };
 use twofold_expr::{
     budget::Kept,
@@ -28,10 +28,7 @@ use super::{
     Step, rows,
     users::{Evidence, User, Work},
 };
-use crate::{
-    checkers::Verdict,
-    history::{Isolation, SystemRestart},
-};
+use crate::{checkers::Verdict, history::SystemRestart};
 use plan::{GROUPS, Plan};
 
 /// Has ordered indexes, and constant values.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
-use twofold_apinode::query::{Query, QuerySource};
+use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     aggregate::AggregateKind,
     batch::Batch,

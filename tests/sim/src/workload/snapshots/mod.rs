@@ -7,10 +7,11 @@
 mod check;
 mod read;
 
-use twofold_apinode::request::{Answer, Failure, Request, Scope};
+use twofold_cluster_client::request::{Answer, Isolation, Request, Scope};
 use twofold_proto::{
     config::{ClusterConfig, DEFAULT_SNAPSHOT_MEMORY},
     error::{ErrorClass, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::TableSet,
     message::CatalogChange,
@@ -27,7 +28,7 @@ use super::{
 };
 use crate::{
     checkers::{Verdict, Violation},
-    history::{Isolation, Outcome, SystemRestart},
+    history::{Outcome, SystemRestart},
 };
 use check::{Log, Seen, Write};
 use read::Read;

@@ -5,9 +5,9 @@ use std::{
     ops::{Bound, RangeInclusive},
 };
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     query::{Query, QuerySource, StepId, StepLimits, Streams},
-    request::{Answer, Failure, Options, Request},
+    request::{Answer, Options, Request},
 };
 use twofold_expr::{
     expression::tree::Expr,
@@ -18,6 +18,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
+    failure::Failure,
     ids::{Epoch, IndexId},
     index::EntryRange,
     key::encode_key,

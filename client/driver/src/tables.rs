@@ -33,7 +33,7 @@ impl SharedTables {
 
     /// Like [`SharedTables::publish`], but lays out only the tables that have changed. `previous` is the catalog that the calling thread
     /// had before; unlike another thread's, it shares its definitions with `new`.
-    pub(crate) fn update(
+    pub fn update(
         &self,
         (begun, new): (u32, &Definitions),
         previous: Option<(u32, &Definitions)>,

@@ -23,12 +23,12 @@ static BLANK: LazyLock<Operation> = LazyLock::new(|| {
 
 /// Whether the hash of a table's operations is [`KeyHash::of`] their keys.
 #[inline]
-pub(crate) fn is_batched(schema: &Schema) -> bool {
+pub fn is_batched(schema: &Schema) -> bool {
     !schema.groups_rows() && !schema.is_spread()
 }
 
 /// Like [`Operation::new`], but the hash is left to [`Unhashed`].
-pub(crate) fn unhashed(kind: OperationKind, schema: &Schema, key: Vec<u8>) -> Operation {
+pub fn unhashed(kind: OperationKind, schema: &Schema, key: Vec<u8>) -> Operation {
     let mut operation = BLANK.clone();
     operation.kind = kind;
     operation.lock = if kind == OperationKind::Read { LockMode::None } else { LockMode::Exclusive };
@@ -42,9 +42,10 @@ pub(crate) fn unhashed(kind: OperationKind, schema: &Schema, key: Vec<u8>) -> Op
 }
 
 /// The keys of the encoded operations that lack their hash, as positions in the request's bytes.
-pub(crate) struct Unhashed(Vec<Range<usize>>);
+pub struct Unhashed(Vec<Range<usize>>);
 
 impl Unhashed {
+    /// For a request with this many operations.
     pub fn with_capacity(operations: usize) -> Unhashed {
         Unhashed(Vec::with_capacity(operations))
     }

@@ -3,23 +3,21 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_cluster_client::{
-    client::LARGE_REQUEST_BYTES_MAX,
-    request::{Failure, Operations},
-};
+use twofold_cluster_client::{client::LARGE_REQUEST_BYTES_MAX, request::Operations};
 use twofold_expr::domain;
 use twofold_proto::{
     catalog::{DeclaredType, Purpose},
     error::{Error, ErrorCode, counted},
+    failure::Failure,
     filter::{Comparison, FilterBuilder},
     key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     metadata_lock::NameCheck,
     operation::{
-        Assignment, Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode,
-        WHOLE_ROW_BODY,
+        Assignment, Change, Columns, LockMode, Operation, OperationKind, OperationRef, WHOLE_ROW_BODY,
     },
     placement::KeyHash,
+    result::{Refusal, ResultCode},
     row::encode_row,
     schema::{Column, Index, Schema, Table},
     value::ValueRef,
@@ -31,7 +29,7 @@ use crate::{
 };
 
 /// The capacity that a request starts with for each operation.
-pub(crate) const TYPICAL_OPERATION_BYTES: usize = 96;
+pub const TYPICAL_OPERATION_BYTES: usize = 96;
 
 /// What the result of an operation is read by.
 #[derive(Clone, Debug)]
@@ -75,10 +73,7 @@ pub fn columns(schema: &Schema, names: &[String]) -> Result<Vec<u16>, Error> {
 }
 
 /// Like [`columns`], for borrowed names.
-pub(crate) fn projection<'n>(
-    schema: &Schema,
-    names: impl Iterator<Item = &'n str>,
-) -> Result<Vec<u16>, Error> {
+pub fn projection<'n>(schema: &Schema, names: impl Iterator<Item = &'n str>) -> Result<Vec<u16>, Error> {
     let mut indexes = Vec::with_capacity(names.size_hint().0.min(schema.columns.len()));
     for name in names {
         let index = column(schema, name)?;
@@ -124,7 +119,7 @@ pub fn key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<Vec<u8>, Error> {
 
 /// Like [`key`], into a buffer.
 #[inline]
-pub(crate) fn append_key(schema: &Schema, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
+pub fn append_key(schema: &Schema, values: &[ValueRef<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
     let columns = schema.primary_key.len();
     if values.len() != columns {
         let text = format!(
@@ -162,7 +157,7 @@ pub fn distribution_key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<KeyH
 }
 
 /// The value of a column that a new row does not name.
-pub(crate) fn default_value(schema: &Schema, index: u16) -> Result<ValueRef<'_>, Error> {
+pub fn default_value(schema: &Schema, index: u16) -> Result<ValueRef<'_>, Error> {
     let column = &schema.columns[usize::from(index)];
     if schema.primary_key.contains(&index) || column.default.is_none() && !column.nullable {
         let text = format!("a row of table `{}` needs a value for column `{}`", schema.name, column.name);
@@ -198,7 +193,7 @@ fn fitted<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueR
 }
 
 /// Key and body of a row.
-pub(crate) fn row<'v>(
+pub fn row<'v>(
     schema: &Schema,
     named: impl Iterator<Item = Result<(&'v str, ValueRef<'v>), Error>>,
 ) -> Result<(Vec<u8>, Vec<u8>), Error> {
@@ -299,7 +294,7 @@ pub struct Assembly {
     /// If not, the key is hashed with the others of its request.
     is_hashed: bool,
     /// Becomes the expiry time when the operation is sent.
-    pub(crate) time_to_live: Option<Duration>,
+    pub time_to_live: Option<Duration>,
 }
 
 impl Assembly {
@@ -315,7 +310,6 @@ impl Assembly {
     ///
     /// # Errors
     /// If the key is none of the table's.
-    #[doc(hidden)]
     #[inline]
     pub fn unhashed(kind: OperationKind, schema: &Arc<Schema>, key: Vec<u8>) -> Result<Assembly, Error> {
         match hashing::is_batched(schema) {
@@ -348,7 +342,6 @@ impl Assembly {
     ///
     /// # Errors
     /// As [`Assembly::of_row`].
-    #[doc(hidden)]
     pub fn unhashed_row<'v>(
         kind: OperationKind,
         schema: &Arc<Schema>,
@@ -394,7 +387,8 @@ impl Assembly {
         Ok(assembly)
     }
 
-    pub(crate) fn with_row(mut self, body: Vec<u8>) -> Assembly {
+    /// Gives an insert or a write its encoded row.
+    pub fn with_row(mut self, body: Vec<u8>) -> Assembly {
         self.bytes += body.len();
         self.operation.row = Some(body);
         self
@@ -418,18 +412,17 @@ impl Assembly {
     ///
     /// # Errors
     /// As [`columns`].
-    #[doc(hidden)]
     pub fn return_old<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
         projection(&self.shape.schema, names).map(|columns| self.return_old_by_index(columns))
     }
 
-    pub(crate) fn return_old_by_index(&mut self, columns: Vec<u16>) {
+    /// Like [`Assembly::return_old`], for positions of columns.
+    pub fn return_old_by_index(&mut self, columns: Vec<u16>) {
         self.operation.before = Columns::List(columns.clone());
         self.shape.before = columns;
     }
 
     /// Makes a read return its row as it is stored, for [`crate::whole_rows`] to decode.
-    #[doc(hidden)]
     #[inline]
     pub fn return_whole_row(&mut self) {
         debug_assert_eq!(self.shape.kind, OperationKind::Read);
@@ -449,7 +442,6 @@ impl Assembly {
     ///
     /// # Errors
     /// As [`columns`].
-    #[doc(hidden)]
     pub fn return_new<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
         self.shape.after = projection(&self.shape.schema, names)?;
         self.operation.after = Columns::List(self.shape.after.clone());
@@ -485,7 +477,7 @@ impl Assembly {
     }
 
     /// Like [`Assembly::assign`], for the result of an encoded expression.
-    pub(crate) fn compute(&mut self, name: &str, expression: &[u8]) -> Result<(), Error> {
+    pub fn compute(&mut self, name: &str, expression: &[u8]) -> Result<(), Error> {
         let index = self.assignable(name)?;
         self.bytes += 16 + expression.len();
         self.assigned.push(index);
@@ -531,11 +523,13 @@ impl Assembly {
     }
 }
 
-pub(crate) fn failure_of(index: usize, error: Error) -> Failure {
+/// The failure of the operation at this position of a request.
+pub fn failure_of(index: usize, error: Error) -> Failure {
     Failure { operation: Some(index as u16), ..error.into() }
 }
 
-pub(crate) fn check_count(operations: usize) -> Result<(), Error> {
+/// Refuses a request with too many operations.
+pub fn check_count(operations: usize) -> Result<(), Error> {
     if operations > REQUEST_OPERATIONS_MAX {
         let text = format!("the request has {operations} operations; the limit is {REQUEST_OPERATIONS_MAX}");
         return error(ErrorCode::TooLarge, text);
@@ -543,8 +537,9 @@ pub(crate) fn check_count(operations: usize) -> Result<(), Error> {
     Ok(())
 }
 
+/// Refuses a request whose operations exceed `most` bytes.
 #[inline]
-pub(crate) fn check_bytes(operations: &Operations, most: usize) -> Result<(), Error> {
+pub fn check_bytes(operations: &Operations, most: usize) -> Result<(), Error> {
     if operations.bytes.len() > most {
         return error(ErrorCode::TooLarge, format!("the request's operations exceed {most} bytes"));
     }
@@ -575,7 +570,6 @@ impl Assembled {
     ///
     /// # Errors
     /// As [`Assembled::new`].
-    #[doc(hidden)]
     pub fn of_drafts(
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
     ) -> Result<Assembled, Failure> {
@@ -583,7 +577,7 @@ impl Assembled {
     }
 
     /// Like [`Assembled::of_drafts`]. Each write carries the check.
-    pub(crate) fn with_name_check(
+    pub fn with_name_check(
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
         check: Option<NameCheck>,
     ) -> Result<Assembled, Failure> {
@@ -604,7 +598,6 @@ impl Assembled {
     ///
     /// # Errors
     /// As [`Assembled::independent`].
-    #[doc(hidden)]
     pub fn of_independent_drafts(
         given: impl ExactSizeIterator<Item = Result<Draft, Error>>,
     ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {

@@ -20,11 +20,12 @@ use tokio::{
     },
 };
 use twofold_cluster_client::request::{
-    Answer, Dependency, Durability, Failure, Operations, Options, Policy, Request, Results, Scope,
+    Answer, Dependency, Operations, Options, Policy, Request, Results, Scope,
 };
-pub use twofold_cluster_client::tables::{TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
+    Durability,
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
     ids::{Epoch, TableSet, ViewNumber},
     time::ClusterTime,
@@ -92,7 +93,7 @@ impl Reply {
 
     /// Sends the answer. If the request was deferred, also adds its dependency to that of the handle.
     #[inline]
-    pub fn send_dependent(self, answer: Answer, dependency: Dependency) {
+    pub(crate) fn send_dependent(self, answer: Answer, dependency: Dependency) {
         if let Some(deferred) = self.deferred.as_ref().filter(|_| !dependency.is_empty()) {
             deferred.with(|all| all.merge(dependency));
         }
@@ -169,31 +170,26 @@ impl Handle {
     }
 
     /// The number of the latest system restart that the thread's client knows of; 0 before the cluster's first start.
-    #[doc(hidden)]
     pub fn system_restart(&self) -> u16 {
         self.learned.restart.load(Ordering::Relaxed)
     }
 
     /// The number of the latest membership view that the thread's client knows.
-    #[doc(hidden)]
     pub fn view_number(&self) -> ViewNumber {
         ViewNumber(self.learned.view.load(Ordering::Relaxed))
     }
 
     /// Whether every primary is in this process, so that most reads take no round trip.
-    #[doc(hidden)]
     pub fn has_only_local_primaries(&self) -> bool {
         self.learned.is_all_local.load(Ordering::Relaxed)
     }
 
     /// The newest epoch that the thread's client has seen. Its later commits have at least this epoch.
-    #[doc(hidden)]
     pub fn local_epoch(&self) -> Epoch {
         Epoch(self.learned.epoch.load(Ordering::Relaxed))
     }
 
     /// The Redis keys that workers have deleted after their expiry, as of the last inspection of their evictions.
-    #[doc(hidden)]
     pub fn expired_keys(&self) -> u64 {
         self.learned.expired_keys.load(Ordering::Relaxed)
     }
@@ -214,7 +210,6 @@ impl Handle {
     }
 
     /// A handle whose results are charged to this account.
-    #[doc(hidden)]
     #[must_use]
     pub fn charged_to(&self, holder: Arc<dyn Holder>) -> Handle {
         let mut handle = self.clone();
@@ -284,13 +279,11 @@ impl Handle {
     }
 
     /// A number that no other transaction or query scan of this thread's client has.
-    #[doc(hidden)]
     pub fn new_id(&self) -> u64 {
         self.transactions.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Gives up the transaction or snapshot with such a number, as dropping a [`Transaction`] does.
-    #[doc(hidden)]
     pub fn abandon(&self, handle: u64) {
         drop(Transaction { handle, submissions: self.submissions.clone(), ended: false });
     }
@@ -391,7 +384,6 @@ impl Handle {
     ///
     /// # Errors
     /// Returns the request otherwise.
-    #[doc(hidden)]
     #[inline]
     #[expect(clippy::result_large_err, reason = "the caller passes the request on")]
     pub fn try_begin(&self, request: Request, is_admitted: bool) -> Result<Pending, Request> {
@@ -541,7 +533,6 @@ impl Pending {
     }
 
     /// Polls for the result of [`Pending::delivery`].
-    #[doc(hidden)]
     #[inline]
     pub fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<(Answer, Option<Held>)> {
         let delivered = Pin::new(&mut self.receiver).poll(context);

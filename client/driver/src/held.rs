@@ -12,7 +12,6 @@ use std::{
 use twofold_cluster_client::request::{self, ResultDemand};
 
 /// The memory account to which a handle's results are charged.
-#[doc(hidden)]
 pub trait Holder: Any + Debug + Send + Sync {
     /// Charges results that have already arrived.
     fn hold(&self, bytes: usize);

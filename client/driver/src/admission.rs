@@ -21,7 +21,7 @@ use twofold_proto::{
 
 /// Operations of a thread that are under way at most: some times what keeps data nodes busy, and one each for the connections
 /// that a thread has at most where each has one command under way.
-pub(crate) const PLACES: usize = 8192;
+pub const PLACES: usize = 8192;
 /// How long others wait for their turn, unless told otherwise.
 const WAIT: Duration = Duration::from_millis(100);
 

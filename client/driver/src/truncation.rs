@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use twofold_cluster_client::{
-    request::{Failure, Operations, Options, Results},
-    tables::table_replaced,
+    request::{Operations, Options, Results},
+    tables::{Tables, table_replaced},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     ids::TableId,
     operation::OperationRef,
     schema::Schema,
@@ -19,19 +20,19 @@ use twofold_proto::{
 use crate::{
     admission::Places,
     assemble::{Assembled, Shape},
-    handle::{Handle, Held, Tables},
+    handle::{Handle, Held},
 };
 
 /// How often one request follows a truncation before it fails with [`ErrorCode::StaleSchema`].
 const ATTEMPTS: usize = 32;
 
 /// Whether a truncation may have caused this failure. Nothing was applied then.
-pub(crate) fn is_stale(failure: &Failure) -> bool {
+pub fn is_stale(failure: &Failure) -> bool {
     matches!(failure.error.code, ErrorCode::NoSuchTable | ErrorCode::StaleSchema)
 }
 
 /// Addresses operations to the successors of truncated tables. Returns whether that changed any.
-pub(crate) fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &Tables) -> bool {
+pub fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &Tables) -> bool {
     // Operations on one table usually follow each other.
     let mut runs = shapes.chunk_by(|a, b| a.schema.id == b.schema.id);
     if runs.all(|run| tables.successor(&run[0].schema).is_none()) {

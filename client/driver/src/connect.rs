@@ -58,7 +58,6 @@ pub enum Message {
 }
 
 /// The data node in a client's process.
-#[doc(hidden)]
 pub struct LocalNode {
     /// Its ID and incarnation.
     pub life: Life,
@@ -212,7 +211,7 @@ pub fn connect(connect: Connect, metrics: DriverMetrics) -> (Driver<Client, Clie
 }
 
 /// Like [`connect`], with these limits on the client's memory.
-pub fn connect_bounded(
+pub(crate) fn connect_bounded(
     connect: Connect,
     bounds: Bounds,
     metrics: DriverMetrics,
@@ -221,8 +220,7 @@ pub fn connect_bounded(
 }
 
 /// Like [`connect_bounded`]. With a `holder`, [accounts](Handle::charged_to) decide about results; a thread can have one such client.
-#[doc(hidden)]
-pub fn connect_accounted(
+pub(crate) fn connect_accounted(
     connect: Connect,
     bounds: Bounds,
     metrics: DriverMetrics,
@@ -231,8 +229,7 @@ pub fn connect_accounted(
     connect_evaluating(connect, bounds, metrics, holder, None, None)
 }
 
-/// Like [`connect_accounted`]; see [`Client::set_evaluator`] and [`Client::set_local_node`].
-#[doc(hidden)]
+/// Like `connect_accounted`; see [`Client::set_evaluator`] and [`Client::set_local_node`].
 pub fn connect_evaluating(
     connect: Connect,
     bounds: Bounds,
@@ -276,7 +273,6 @@ pub fn connect_evaluating(
 }
 
 /// The open transactions of a thread's client, each with the [account](Handle::charged_to) of its requests.
-#[doc(hidden)]
 pub fn open_transactions(client: &Local<Client, ClientOwner>) -> BTreeMap<TransactionId, Arc<dyn Holder>> {
     let owner = client.owner();
     let holder = |origin| match origin {
@@ -288,7 +284,6 @@ pub fn open_transactions(client: &Local<Client, ClientOwner>) -> BTreeMap<Transa
 }
 
 /// Cancels the commits in flight of the accounts that `is_chosen` accepts. See [`Client::cancel_commits`].
-#[doc(hidden)]
 pub fn cancel_commits(client: &Local<Client, ClientOwner>, is_chosen: impl Fn(&dyn Holder) -> bool) {
     cancel_requests(client, |reply| reply.handed_out.holder.as_deref().is_some_and(&is_chosen));
 }

@@ -6,10 +6,7 @@ use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::time::ClusterTime;
 use twofold_stream::Host;
 
-use crate::{
-    Cluster,
-    handle::{Handle, Pending, Transaction},
-};
+use crate::handle::{Handle, Pending, Transaction};
 
 impl Host for Handle {
     type Pending = Pending;
@@ -35,12 +32,5 @@ impl Host for Handle {
 
     fn time(&self) -> ClusterTime {
         self.cluster_time()
-    }
-}
-
-impl Cluster {
-    /// The [`Host`] for backups, restores and replication. It works while this cluster is open.
-    pub fn stream_host(&self) -> Handle {
-        self.handle().clone()
     }
 }

@@ -3,13 +3,13 @@
 
 use std::{collections::VecDeque, future::poll_fn, task::Poll};
 
-pub use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_cluster_client::{
-    query::{StepId, StepLimits, Streams},
-    request::{Answer, Failure, Request},
+    query::{Query, StepId, StepLimits, Streams},
+    request::{Answer, Request},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     format::ClusterVersion,
 };
 
@@ -60,7 +60,6 @@ impl QueryScan {
     }
 
     /// The round trips that the scan has waited for one after the other.
-    #[doc(hidden)]
     pub fn round_trips(&self) -> u64 {
         self.round_trips
     }

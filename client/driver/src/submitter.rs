@@ -27,15 +27,15 @@ use crate::{
 type Numbered<T> = Rc<RefCell<HashMap<u64, T, BuildHasherDefault<NumberHasher>>>>;
 
 /// The unanswered requests, by token.
-pub(crate) type Waiting = Numbered<Reply>;
+pub type Waiting = Numbered<Reply>;
 
 /// The accounts that have begun interactive transactions, by handle. Ended transactions are removed when the map has doubled.
-pub(crate) type Begun = Numbered<Weak<dyn Holder>>;
+pub type Begun = Numbered<Weak<dyn Holder>>;
 const BEGUN_MIN: usize = 64;
 
 /// Fibonacci hashing.
 #[derive(Default)]
-pub(crate) struct NumberHasher(u64);
+pub struct NumberHasher(u64);
 
 impl Hasher for NumberHasher {
     fn finish(&self) -> u64 {
@@ -56,7 +56,7 @@ thread_local! {
     static OWN: RefCell<rc::Weak<Submitter>> = const { RefCell::new(rc::Weak::new()) };
 }
 
-pub(crate) struct Submitter {
+pub struct Submitter {
     client: Local<Client, ClientOwner>,
     /// Identifies the client's handles.
     transactions: Arc<AtomicU64>,
@@ -121,7 +121,7 @@ impl Submitter {
 
     /// Has the thread's client look for cancelled requests.
     #[cold]
-    pub fn note_cancellation() {
+    pub(crate) fn note_cancellation() {
         if let Ok(Some(own)) = OWN.try_with(|own| own.borrow().upgrade()) {
             own.cancellations.notify_one();
         }

@@ -3,10 +3,7 @@
 //! The [`Shape`] of such a read lists no columns. Its result lacks the primary key, which comes from the request.
 
 use twofold_proto::{
-    operation::{OperationKind, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
-    value::ValueRef,
+    operation::OperationKind, result::ReturnedRow, row::RowRef, schema::Schema, value::ValueRef,
     wire::Malformed,
 };
 

@@ -13,7 +13,7 @@ const WALL_CLOCK_TOLERANCE: u64 = 100;
 
 /// A cluster client's estimate of cluster time, readable from any thread.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SharedClock {
+pub struct SharedClock {
     /// Cluster time minus monotonic time, in milliseconds, wrapping; 0 until cluster time is known.
     offset: Arc<AtomicU64>,
 }

@@ -1,13 +1,13 @@
 //! Scanned rows that need [large values](twofold_proto::large). A data node returns them as they are stored, and the scan reads
 //! them again by key, one at a time, so that it holds at most one such row.
 
-use twofold_cluster_client::request::{Failure, Operations, Options, Results};
+use twofold_cluster_client::request::{Operations, Options, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    failure::Failure,
     filter::{Comparison, FilterBuilder},
-    operation::{
-        BodyRef, Operation, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef, ReturnedRow,
-    },
+    operation::{BodyRef, Operation, OperationKind, OperationRef},
+    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
     wire::{Malformed, Reader},
