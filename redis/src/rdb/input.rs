@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use super::{Error, checksum::crc64, lzf};
+use super::{CRC, Checksum, Error, lzf};
 
 /// The largest single string, or packed collection, that is read into memory.
 const STRING_BYTES_MAX: usize = 1 << 30;
@@ -15,7 +15,7 @@ pub struct Input<R> {
     reader: R,
     pub version: u16,
     /// The checksum of the bytes read.
-    pub crc: u64,
+    pub crc: Checksum,
     /// The number of bytes read.
     pub position: u64,
     decoded: usize,
@@ -25,12 +25,12 @@ pub struct Input<R> {
 impl<R: Read> Input<R> {
     /// `decoded_max` limits the total size of all strings after decompression.
     pub fn new(reader: R, version: u16, decoded_max: usize) -> Input<R> {
-        Input { reader, version, crc: 0, position: 0, decoded: 0, decoded_max }
+        Input { reader, version, crc: CRC.digest(), position: 0, decoded: 0, decoded_max }
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.reader.read_exact(bytes)?;
-        self.crc = crc64(self.crc, bytes);
+        self.crc.update(bytes);
         self.position += bytes.len() as u64;
         Ok(())
     }
@@ -70,7 +70,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    pub fn skip_lengths(&mut self, count: usize) -> Result<(), Error> {
+    pub(crate) fn skip_lengths(&mut self, count: usize) -> Result<(), Error> {
         (0..count).try_for_each(|_| self.length().map(drop))
     }
 
@@ -97,7 +97,7 @@ impl<R: Read> Input<R> {
     }
 
     /// Accounts for bytes that decoding produces.
-    pub fn count_decoded(&mut self, length: usize) -> Result<(), Error> {
+    pub(crate) fn count_decoded(&mut self, length: usize) -> Result<(), Error> {
         self.decoded = self.decoded.saturating_add(length);
         if self.decoded > self.decoded_max { Err(Error::TooLarge(self.decoded)) } else { Ok(()) }
     }

@@ -1,6 +1,5 @@
 //! Redis's serialization format (RDB), as used by snapshots and by DUMP and RESTORE.
 
-mod checksum;
 mod commands;
 mod format;
 mod input;
@@ -17,7 +16,6 @@ mod tests;
 use std::{fmt, io};
 
 pub(crate) use self::commands::{dump, dump_as, restore};
-#[doc(hidden)]
 pub use self::{commands::serialize, format::Format, snapshot::SnapshotWriter, stream::WholeGroup};
 pub use self::{
     payload::{Payload, PayloadWriter},
@@ -31,6 +29,10 @@ use crate::{
         stream::{Id, State, check_entry},
     },
 };
+
+/// The checksum of RDB files and of payloads.
+static CRC: crc::Crc<u64, crc::Table<16>> = crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
+type Checksum = crc::Digest<'static, u64, crc::Table<16>>;
 
 /// A string value, or one entry of a collection.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -65,9 +67,9 @@ impl Item<'_> {
 }
 
 /// A part of a value, including those that [`Item`] lacks.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Piece<'a> {
+    /// A string, or an element of a collection.
     Item(Item<'a>),
     /// A field of a hash, with its value and its expiry time in Unix milliseconds.
     ExpiringField(&'a [u8], &'a [u8], u64),

@@ -1,8 +1,7 @@
 //! The serialized value of DUMP and RESTORE: a type code, the value, a format version and a checksum.
 
 use super::{
-    Error, Item, Piece, Unsupported,
-    checksum::crc64,
+    CRC, Error, Item, Piece, Unsupported,
     format::{Difference, Format},
     input::{Input, VALKEY_VERSION_MIN},
     object,
@@ -25,12 +24,11 @@ impl<'a> Payload<'a> {
     pub fn new(bytes: &'a [u8]) -> Option<Payload<'a>> {
         let (covered, crc) = bytes.split_last_chunk()?;
         let (body, version) = covered.split_last_chunk()?;
-        (crc64(0, covered) == u64::from_le_bytes(*crc))
+        (CRC.checksum(covered) == u64::from_le_bytes(*crc))
             .then(|| Payload { body, version: u16::from_le_bytes(*version) })
     }
 
     /// Whether it is in an encoding of streams or of expiring fields, which cluster versions before 19 cannot store.
-    #[doc(hidden)]
     pub fn has_pieces(&self) -> bool {
         self.body.first().is_some_and(|code| object::STREAMS.contains(code) || *code > object::STREAMS[2])
     }
@@ -39,7 +37,6 @@ impl<'a> Payload<'a> {
     ///
     /// # Errors
     /// Those of `visit`, or if the value is damaged, or decompresses to more than `bytes_max`.
-    #[doc(hidden)]
     pub fn read_pieces<E: From<Error>>(
         &self,
         bytes_max: usize,
@@ -65,7 +62,6 @@ pub struct PayloadWriter {
 
 impl PayloadWriter {
     /// A writer for these servers.
-    #[doc(hidden)]
     pub fn new(format: Format) -> PayloadWriter {
         PayloadWriter { format, ..PayloadWriter::default() }
     }
@@ -95,7 +91,6 @@ impl PayloadWriter {
     }
 
     /// Appends a piece. All pieces must belong to one type.
-    #[doc(hidden)]
     pub fn push_piece(&mut self, piece: Piece<'_>) {
         match piece {
             Piece::Item(item) => self.push(item),
@@ -175,7 +170,7 @@ impl PayloadWriter {
     pub fn finish(self) -> Vec<u8> {
         let (mut bytes, version) = self.into_object();
         bytes.extend(version.to_le_bytes());
-        bytes.extend(crc64(0, &bytes).to_le_bytes());
+        bytes.extend(CRC.checksum(&bytes).to_le_bytes());
         bytes
     }
 }

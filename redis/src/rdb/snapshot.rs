@@ -3,8 +3,7 @@
 use std::io::Read;
 
 use super::{
-    Error, PayloadWriter, Piece, Unsupported,
-    checksum::crc64,
+    CRC, Checksum, Error, PayloadWriter, Piece, Unsupported,
     format::{Difference, Format},
     input::Input,
     object,
@@ -105,7 +104,8 @@ impl<R: Read> Snapshot<R> {
                 DATABASE_SIZES => input.skip_lengths(2)?,
                 SLOT_SIZES => input.skip_lengths(3)?,
                 END => {
-                    let (computed, stored) = (input.crc, u64::from_le_bytes(input.array()?));
+                    let (computed, stored) =
+                        (input.crc.clone().finalize(), u64::from_le_bytes(input.array()?));
                     // A server with `rdbchecksum no` writes zero.
                     let is_valid = stored == computed || stored == 0;
                     return if is_valid { Ok(None) } else { Err(Error::Damaged("wrong checksum")) };
@@ -119,7 +119,6 @@ impl<R: Read> Snapshot<R> {
     ///
     /// # Errors
     /// Those of `visit` and of [`Snapshot::record`].
-    #[doc(hidden)]
     pub fn pieces<E: From<Error>>(
         &mut self,
         key: &Key,
@@ -130,9 +129,8 @@ impl<R: Read> Snapshot<R> {
 }
 
 /// Writes an RDB file. Each method appends to a buffer, which the caller may empty in between.
-#[derive(Debug, Default)]
 pub struct SnapshotWriter {
-    crc: u64,
+    crc: Checksum,
     database: Option<u8>,
     format: Format,
     /// The differences that the file has a warning about.
@@ -142,8 +140,8 @@ pub struct SnapshotWriter {
 impl SnapshotWriter {
     /// Appends the header.
     pub fn new(format: Format, out: &mut Vec<u8>) -> SnapshotWriter {
-        let (mut writer, version) =
-            (SnapshotWriter { format, ..SnapshotWriter::default() }, format.file_version());
+        let mut writer = SnapshotWriter { crc: CRC.digest(), database: None, format, reported: Vec::new() };
+        let version = format.file_version();
         let header =
             if format.is_valkey() { format!("VALKEY{version:03}") } else { format!("REDIS{version:04}") };
         writer.put(header.as_bytes(), out);
@@ -156,7 +154,7 @@ impl SnapshotWriter {
     }
 
     fn put(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        self.crc = crc64(self.crc, bytes);
+        self.crc.update(bytes);
         out.extend_from_slice(bytes);
     }
 
@@ -204,6 +202,6 @@ impl SnapshotWriter {
     /// Appends the end and the checksum.
     pub fn finish(mut self, out: &mut Vec<u8>) {
         self.put(&[END], out);
-        out.extend(self.crc.to_le_bytes());
+        out.extend(self.crc.finalize().to_le_bytes());
     }
 }

@@ -1,5 +1,4 @@
 use super::{
-    checksum::crc64,
     packed::{Packed, Packing},
     *,
 };
@@ -17,7 +16,7 @@ fn recorded() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
 }
 
 fn sealed(bytes: &[u8]) -> Vec<u8> {
-    [bytes, &crc64(0, bytes).to_le_bytes()].concat()
+    [bytes, &CRC.checksum(bytes).to_le_bytes()].concat()
 }
 
 /// A snapshot whose only key has this value.

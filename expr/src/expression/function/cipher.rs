@@ -2,7 +2,10 @@
 
 use aes::{
     Aes128, Aes192, Aes256,
-    cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit},
+    cipher::{
+        BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt, BlockModeEncrypt, InnerIvInit, KeyInit,
+        StreamCipher, block_padding::Pkcs7, common::InnerInit, consts::U16,
+    },
 };
 
 use super::{Argument, Call};
@@ -16,12 +19,13 @@ use crate::{
     value::Datum,
 };
 
-/// The functions of a position in [`ENCRYPTION_MODES`] and the arguments of AES_ENCRYPT or AES_DECRYPT.
+/// AES_ENCRYPT with a position in [`ENCRYPTION_MODES`] as its first argument.
 pub static ENCRYPT_IN_MODE: &NamedFunction =
     &NamedFunction::internal(&["aes_encrypt"], &[Argument::Any; 3], BYTES, |call| {
         in_mode(call, Direction::Encrypt)
     })
     .repeats();
+/// Likewise for AES_DECRYPT.
 pub static DECRYPT_IN_MODE: &NamedFunction =
     &NamedFunction::internal(&["aes_decrypt"], &[Argument::Any; 3], BYTES, |call| {
         in_mode(call, Direction::Decrypt)
@@ -32,7 +36,6 @@ const BLOCK: usize = 16;
 type Block = [u8; BLOCK];
 
 /// The values of `block_encryption_mode`: three key sizes for each chaining mode. The first is the default.
-#[doc(hidden)]
 pub const ENCRYPTION_MODES: &[&str] = &[
     "aes-128-ecb",
     "aes-192-ecb",
@@ -55,13 +58,13 @@ pub const ENCRYPTION_MODES: &[&str] = &[
 enum Chaining {
     Ecb,
     Cbc,
-    /// With this many bytes in a segment.
-    Cfb(usize),
+    Cfb8,
+    Cfb128,
     Ofb,
 }
 
 const CHAININGS: [Chaining; 5] =
-    [Chaining::Ecb, Chaining::Cbc, Chaining::Cfb(1), Chaining::Cfb(BLOCK), Chaining::Ofb];
+    [Chaining::Ecb, Chaining::Cbc, Chaining::Cfb8, Chaining::Cfb128, Chaining::Ofb];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
@@ -69,30 +72,43 @@ pub(crate) enum Direction {
     Decrypt,
 }
 
-type BlockCipher = Box<dyn Fn(&mut Block, Direction)>;
+/// Returns `None` if a ciphertext has invalid padding.
+fn transform<C>(
+    key: &[u8],
+    chaining: Chaining,
+    iv: Block,
+    direction: Direction,
+    mut bytes: Vec<u8>,
+) -> Option<Vec<u8>>
+where
+    C: KeyInit + BlockCipherEncrypt<BlockSize = U16> + BlockCipherDecrypt,
+{
+    use {Chaining::*, Direction::*};
 
-/// A key of any length is folded into the key size by XOR.
-fn block_cipher(mode: usize, key: &[u8]) -> BlockCipher {
-    macro_rules! keyed {
-        ($cipher:ident, $size:literal) => {{
-            let mut folded = [0; $size];
-            key.chunks($size).for_each(|part| xor(&mut folded, part));
-            let cipher = $cipher::new(&folded.into());
-            Box::new(move |block, direction| match direction {
-                Direction::Encrypt => cipher.encrypt_block(block.into()),
-                Direction::Decrypt => cipher.decrypt_block(block.into()),
-            })
-        }};
+    // A key of any length is folded into the key size by XOR.
+    let mut folded = aes::cipher::Key::<C>::default();
+    for part in key.chunks(folded.len()) {
+        folded.iter_mut().zip(part).for_each(|(byte, mask)| *byte ^= mask);
     }
-    match mode % 3 {
-        0 => keyed!(Aes128, 16),
-        1 => keyed!(Aes192, 24),
-        _ => keyed!(Aes256, 32),
+    let (cipher, iv) = (C::new(&folded), &iv.into());
+    match (chaining, direction) {
+        (Ecb, Encrypt) => bytes = ecb::Encryptor::inner_init(cipher).encrypt_padded_vec::<Pkcs7>(&bytes),
+        (Ecb, Decrypt) => {
+            bytes = ecb::Decryptor::inner_init(cipher).decrypt_padded_vec::<Pkcs7>(&bytes).ok()?
+        }
+        (Cbc, Encrypt) => {
+            bytes = cbc::Encryptor::inner_iv_init(cipher, iv).encrypt_padded_vec::<Pkcs7>(&bytes)
+        }
+        (Cbc, Decrypt) => {
+            bytes = cbc::Decryptor::inner_iv_init(cipher, iv).decrypt_padded_vec::<Pkcs7>(&bytes).ok()?
+        }
+        (Cfb8, Encrypt) => cfb8::Encryptor::inner_iv_init(cipher, iv).encrypt(&mut bytes),
+        (Cfb8, Decrypt) => cfb8::Decryptor::inner_iv_init(cipher, iv).decrypt(&mut bytes),
+        (Cfb128, Encrypt) => cfb_mode::Encryptor::inner_iv_init(cipher, iv).encrypt(&mut bytes),
+        (Cfb128, Decrypt) => cfb_mode::Decryptor::inner_iv_init(cipher, iv).decrypt(&mut bytes),
+        (Ofb, _) => ofb::Ofb::from_core(ofb::OfbCore::inner_iv_init(cipher, iv)).apply_keystream(&mut bytes),
     }
-}
-
-fn xor(target: &mut [u8], mask: &[u8]) {
-    target.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
+    Some(bytes)
 }
 
 fn initialization_vector(call: &Call<'_>, chaining: Chaining) -> Result<Block, SqlError> {
@@ -126,54 +142,12 @@ fn initialization_vector(call: &Call<'_>, chaining: Chaining) -> Result<Block, S
 
 fn apply(call: &Call<'_>, mode: usize, direction: Direction) -> Result<Datum, SqlError> {
     let chaining = *CHAININGS.get(mode / 3).ok_or_else(|| call.wrong_arguments())?;
-    let (cipher, mut state) = (block_cipher(mode, &call.bytes(1)), initialization_vector(call, chaining)?);
-    let mut bytes = call.bytes(0).into_owned();
-    match (chaining, direction) {
-        (Chaining::Ofb, _) => {
-            for segment in bytes.chunks_mut(BLOCK) {
-                cipher(&mut state, Direction::Encrypt);
-                xor(segment, &state);
-            }
-        }
-        (Chaining::Cfb(size), _) => {
-            for segment in bytes.chunks_mut(size) {
-                let mut mask = state;
-                cipher(&mut mask, Direction::Encrypt);
-                state.rotate_left(size);
-                // The ciphertext is fed back.
-                let fed = &mut state[BLOCK - size..][..segment.len()];
-                fed.copy_from_slice(segment);
-                xor(segment, &mask);
-                if direction == Direction::Encrypt {
-                    fed.copy_from_slice(segment);
-                }
-            }
-        }
-        (_, Direction::Encrypt) => {
-            let padding = BLOCK - bytes.len() % BLOCK;
-            check_length(bytes.len() + padding)?;
-            bytes.resize(bytes.len() + padding, padding as u8);
-            for block in bytes.as_chunks_mut::<BLOCK>().0 {
-                xor(block, &state);
-                cipher(block, direction);
-                state = if chaining == Chaining::Cbc { *block } else { state };
-            }
-        }
-        (_, Direction::Decrypt) => {
-            let (blocks @ [_, ..], []) = bytes.as_chunks_mut::<BLOCK>() else { return Ok(Datum::Null) };
-            for block in blocks {
-                let next = if chaining == Chaining::Cbc { *block } else { state };
-                cipher(block, direction);
-                xor(block, &std::mem::replace(&mut state, next));
-            }
-            let padding = bytes[bytes.len() - 1];
-            if !(1..=BLOCK).contains(&padding.into()) || !bytes.ends_with(&vec![padding; padding.into()]) {
-                return Ok(Datum::Null);
-            }
-            bytes.truncate(bytes.len() - usize::from(padding));
-        }
+    let (iv, bytes) = (initialization_vector(call, chaining)?, call.bytes(0).into_owned());
+    if direction == Direction::Encrypt && matches!(chaining, Chaining::Ecb | Chaining::Cbc) {
+        check_length((bytes.len() + 1).next_multiple_of(BLOCK))?;
     }
-    Ok(Datum::Binary(bytes))
+    let transform = [transform::<Aes128>, transform::<Aes192>, transform::<Aes256>][mode % 3];
+    Ok(transform(&call.bytes(1), chaining, iv, direction, bytes).map_or(Datum::Null, Datum::Binary))
 }
 
 pub(super) fn encrypt(call: &Call<'_>) -> Result<Datum, SqlError> {

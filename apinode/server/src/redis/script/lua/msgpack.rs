@@ -1,6 +1,7 @@
 //! The `cmsgpack` library: MessagePack without the binary and extension types.
 
-use mlua::{MultiValue, Result, Table, Value};
+use mlua::{ExternalResult, MultiValue, Result, Table, Value};
+use rmp::{Marker, decode, encode};
 
 use super::super::limits::NESTING;
 use super::native::{Call, Library, Run, array_shape};
@@ -22,62 +23,33 @@ pub(super) fn install(cmsgpack: &Library<'_>) -> Result<()> {
     cmsgpack.add("unpack_limit", |call| unpack(call, call.integer(2)?, call.integer_or(3, 0)?))
 }
 
-/// Appends a marker and the low `size` bytes of `bits`.
-fn put(out: &mut Vec<u8>, marker: u8, size: usize, bits: u64) {
-    out.push(marker);
-    out.extend_from_slice(&bits.to_be_bytes()[8 - size..]);
-}
-
 fn pack(run: &Run, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     match *value {
-        Value::Boolean(boolean) => out.push(0xc2 + u8::from(boolean)),
-        Value::Integer(integer) => {
-            let (marker, size) = match integer {
-                -32..0x80 => (integer as u8, 0),
-                0x80..0x100 => (0xcc, 1),
-                0x100..0x1_0000 => (0xcd, 2),
-                0x1_0000..0x1_0000_0000 => (0xce, 4),
-                0x1_0000_0000.. => (0xcf, 8),
-                -0x80..-32 => (0xd0, 1),
-                -0x8000..-0x80 => (0xd1, 2),
-                -0x8000_0000..-0x8000 => (0xd2, 4),
-                _ => (0xd3, 8),
-            };
-            put(out, marker, size, integer as u64);
-        }
+        Value::Boolean(boolean) => encode::write_bool(out, boolean).into_lua_err(),
+        Value::Integer(integer) => encode::write_sint(out, integer).map(drop).into_lua_err(),
         Value::Number(number) if f64::from(number as f32) == number => {
-            put(out, 0xca, 4, (number as f32).to_bits().into())
+            encode::write_f32(out, number as f32).into_lua_err()
         }
-        Value::Number(number) => put(out, 0xcb, 8, number.to_bits()),
+        Value::Number(number) => encode::write_f64(out, number).into_lua_err(),
         Value::String(ref text) => {
             let text = text.as_bytes();
-            let (marker, size) = match text.len() {
-                0..32 => (0xa0 + text.len() as u8, 0),
-                32..0x100 => (0xd9, 1),
-                0x100..0x1_0000 => (0xda, 2),
-                _ => (0xdb, 4),
-            };
-            put(out, marker, size, text.len() as u64);
-            run.append(out, &text)?;
+            encode::write_str_len(out, text.len() as u32).into_lua_err()?;
+            run.append(out, &text)
         }
-        Value::Table(ref table) if depth < PACKED_DEPTH => pack_table(run, table, depth + 1, out)?,
-        _ => out.push(0xc0),
-    }
+        Value::Table(ref table) if depth < PACKED_DEPTH => pack_table(run, table, depth + 1, out),
+        _ => encode::write_nil(out).into_lua_err(),
+    }?;
     run.check_size(out.len())
 }
 
 fn pack_table(run: &Run, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let mut header = |short: u8, long: u8, length: u64| match length {
-        0..16 => out.push(short + length as u8),
-        16..0x1_0000 => put(out, long, 2, length),
-        _ => put(out, long + 1, 4, length),
-    };
     if let Some((length, _)) = array_shape(run, table)?.filter(|(count, largest)| count == largest) {
-        header(0x90, 0xdc, length as u64);
+        encode::write_array_len(out, length as u32).into_lua_err()?;
         return (1..=length).try_for_each(|index| pack(run, &table.raw_get(index)?, depth, out));
     }
     let mut pairs = table.pairs::<Value, Value>();
-    header(0x80, 0xde, pairs.try_fold(0, |count, pair| pair.and(run.check()).map(|()| count + 1))?);
+    let length = pairs.try_fold(0, |count, pair| pair.and(run.check()).map(|()| count + 1))?;
+    encode::write_map_len(out, length).into_lua_err()?;
     table.pairs().try_for_each(|pair| {
         let (key, value) = pair?;
         pack(run, &key, depth, out)?;
@@ -115,46 +87,41 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, length: u64) -> Result<&'a [u8]> {
-        self.rest.split_off(..length as usize).ok_or_else(|| self.call.error("Missing bytes in input."))
-    }
-
-    fn unsigned(&mut self, size: u64) -> Result<u64> {
-        Ok(self.take(size)?.iter().fold(0, |bits, byte| (bits << 8) | u64::from(*byte)))
+    /// The caller has checked the marker, so `read` can fail only at the end of the input.
+    fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> std::result::Result<T, E>) -> Result<T> {
+        read(&mut self.rest).map_err(|_| self.call.error("Missing bytes in input."))
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
+        use Marker::*;
+
         self.call.run.expect(self.call.lua, 0)?;
         if depth > NESTING {
             return Err(self.call.error("Too many nested data structures in input."));
         }
-        let marker = self.unsigned(1)?;
-        let length = match marker {
-            0x80..=0x9f => marker % 16,
-            0xa0..=0xbf => marker % 32,
-            0xd9..=0xdb => self.unsigned(1 << (marker - 0xd9))?,
-            0xdc..=0xdf => self.unsigned(2 << (marker % 2))?,
-            _ => 0,
-        };
-        Ok(match marker {
-            0..=0x7f | 0xe0.. => Value::Number((marker as i8).into()),
-            0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.unsigned(4)? as u32).into()),
-            0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
-            0xcc..=0xcf => Value::Number(self.unsigned(1 << (marker - 0xcc))? as f64),
-            0xd0..=0xd3 => {
-                let size = 1 << (marker - 0xd0);
-                let unused = 64 - 8 * size;
-                Value::Number(((self.unsigned(size)? << unused) as i64 >> unused) as f64)
+        Ok(match self.read(|rest| decode::read_marker(&mut &**rest))? {
+            Null => self.read(decode::read_nil).map(|()| Value::Nil)?,
+            True | False => Value::Boolean(self.read(decode::read_bool)?),
+            F32 => Value::Number(self.read(decode::read_f32)?.into()),
+            F64 => Value::Number(self.read(decode::read_f64)?),
+            FixPos(_) | FixNeg(_) | U8 | U16 | U32 | U64 | I8 | I16 | I32 | I64 => {
+                Value::Number(self.read(decode::read_int)?)
             }
-            0xa0..=0xbf | 0xd9..=0xdb => self.call.string(self.take(length)?)?,
-            0x80..=0x9f | 0xdc..=0xdf => {
-                let is_map = matches!(marker, 0x80..=0x8f | 0xde..);
+            FixStr(_) | Str8 | Str16 | Str32 => {
+                let length = self.read(decode::read_str_len)? as usize;
+                self.call.string(self.read(|rest| rest.split_off(..length).ok_or(()))?)?
+            }
+            FixArray(_) | Array16 | Array32 => {
                 let table = self.call.lua.create_table()?;
-                for index in 1..=length {
-                    let key = if is_map { self.value(depth + 1)? } else { Value::Number(index as f64) };
-                    table.raw_set(key, self.value(depth + 1)?)?;
+                for index in 1..=self.read(decode::read_array_len)? {
+                    table.raw_set(index, self.value(depth + 1)?)?;
+                }
+                Value::Table(table)
+            }
+            FixMap(_) | Map16 | Map32 => {
+                let table = self.call.lua.create_table()?;
+                for _ in 0..self.read(decode::read_map_len)? {
+                    table.raw_set(self.value(depth + 1)?, self.value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
