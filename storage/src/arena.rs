@@ -184,7 +184,7 @@ impl<'a> StoredRow<'a> {
 
     /// The row, as [`Arena::store`] takes it.
     #[cfg(test)]
-    pub(crate) fn to_new(&self) -> NewRow<'a> {
+    pub(crate) fn to_new(self) -> NewRow<'a> {
         NewRow {
             version: self.version(),
             schema_version: self.schema_version(),
