@@ -708,7 +708,7 @@ impl Cluster {
         self.shared.threads[0].handle.cluster_version()
     }
 
-    /// The [`Host`] for backups, restores and replication. It works while this cluster is open.
+    /// The [`Host`](twofold_stream::Host) for backups, restores and replication. It works while this cluster is open.
     #[doc(hidden)]
     pub fn stream_host(&self) -> Handle {
         self.handle().clone()

@@ -4,7 +4,7 @@
 //! A process is some threads, each with a current-thread tokio runtime ([`thread::spawn`]) and a machine that a
 //! [`Driver`] drives, and one [`Listener`], which hands each connection to the thread that it asks for. Threads
 //! talk by [`Mailbox`]es. The rest is what every process needs: a [`clock`], [`signals`], [`logging`],
-//! [`metrics`] over [`http`], a flight `recorder`, and the [`angel`] that starts a data node anew.
+//! [`metrics`] over [`http`], a flight recorder, and the [`angel`] that restarts a data node.
 //!
 //! A driver works in *turns*: it reads what every ready connection has, steps its machine with each frame in place,
 //! with the mailbox and the timer, ends the turn, and writes once to each link that was touched. So there is no

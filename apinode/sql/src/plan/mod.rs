@@ -1,4 +1,4 @@
-//! Turns a bound statement into a `operators::Plan`.
+//! Turns a bound statement into a tree of operators.
 //!
 //! [`statement::Query`] drives three steps. Lowering (`lower`, `derived`, `materialized`, `subquery`) merges derived tables and turns subqueries into
 //! joins. `optimize` pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
