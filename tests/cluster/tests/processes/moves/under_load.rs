@@ -1,11 +1,16 @@
 //! From 2 to 4 to 6 to 2 data nodes, under DBT2 and a journal, with a kill during every change.
 
-use std::{thread, time::Duration};
+use std::thread;
 
-use twofold_cluster_tests::{Cluster, Journal, Load};
+use twofold_cluster_tests::{Cluster, Journal, Load, eventually};
 
 use super::{expect, partitions, start, status, wait_for_change};
 use crate::{dbt2, upgrade};
+
+/// Changes with each New-Order.
+fn last_orders(cluster: &Cluster) -> Vec<u8> {
+    cluster.twofold(&["sql", "dbt2", "-e", "SELECT SUM(d_next_o_id) FROM district"]).stdout
+}
 
 /// Runs each command of `twofold cluster`, and kills its node once some partitions have moved.
 fn resize(cluster: &Cluster, durability: &'static str, steps: &[(&str, &str)]) {
@@ -22,10 +27,11 @@ fn resize(cluster: &Cluster, durability: &'static str, steps: &[(&str, &str)]) {
             thread::scope(|scope| {
                 let options =
                     ["run", "--warm-up", "0", "--measure", "6", "--cool-down", "0", "--terminals", "4"];
+                let before = last_orders(cluster);
                 scope.spawn(move || dbt2::done(cluster, "sql", &options));
                 let Some(victim) = victim.take() else { return };
                 // DBT2 survives a failover only once it has started its terminals.
-                thread::sleep(Duration::from_secs(1));
+                eventually(|| (last_orders(cluster) == before).then(|| "DBT2 commits an order".into()));
                 wait_for_change(cluster, |change| change["moved_partitions"].as_u64() > Some(0));
                 let former = cluster.pid(victim);
                 cluster.done(&["kill", victim]);
