@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, fmt::Write as _};
 
 use twofold_expr::{
     charset::Charset,
-    collator,
+    collation,
     declared::{Computed, Declared},
     types::SqlType,
 };
@@ -58,7 +58,7 @@ pub struct Table {
 
 /// The number of a collation on the wire.
 pub(crate) fn collation_id(name: &str) -> Option<u16> {
-    collator::all().find(|known| known.name == name).map(|known| known.id)
+    collation::all().find(|known| known.name == name).map(|known| known.id)
 }
 
 impl Column {
@@ -66,8 +66,8 @@ impl Column {
         let declared = Declared::of(column);
         let is_text = matches!(column.column_type, ColumnType::Text { .. });
         let id =
-            collation_id(collator::name(column.collator)).filter(|_| is_text).unwrap_or(BINARY_COLLATION);
-        let charset = Charset::from_name(collator::charset(column.collator).name).ok().filter(|_| is_text);
+            collation_id(collation::name(column.collation)).filter(|_| is_text).unwrap_or(BINARY_COLLATION);
+        let charset = Charset::from_name(collation::charset(column.collation).name).ok().filter(|_| is_text);
         let charset = charset.unwrap_or(Charset::Binary);
         // Tables of other protocols can have longer columns than MySQL's VARCHAR, which MySQL converts likewise.
         let sql_type = match declared.sql_type {

@@ -32,9 +32,11 @@ pub enum AggregateKind {
     VarPop,
     /// Their variance as a sample.
     VarSamp,
-    /// The value in one row of the group, even if it is NULL. All such aggregates of a group use the same row. Requires cluster
-    /// version 7.
+    /// The value in one row of the group, even if it is NULL. All such aggregates of a group use the same row.
     SameRow,
+    /// A part of the sort key that orders the rows of a group. The group keeps the least key, and shows the group keys of that row.
+    /// Such aggregates come last, and the last of them is never NULL.
+    Rank,
 }
 
 impl AggregateKind {
@@ -47,6 +49,7 @@ impl AggregateKind {
             "std" | "stddev" => Some(StdPop),
             "variance" => Some(VarPop),
             "same row" => Some(SameRow),
+            "row rank" => Some(Rank),
             _ => all.into_iter().find(|kind| kind.name() == name),
         }
     }
@@ -68,6 +71,7 @@ impl AggregateKind {
             AggregateKind::VarPop => "var_pop",
             AggregateKind::VarSamp => "var_samp",
             AggregateKind::SameRow => "same row",
+            AggregateKind::Rank => "row rank",
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use twofold_proto::collation::{Collation, Collator, LATIN1_HIGH};
+use twofold_proto::collation::{Collation, LATIN1_HIGH};
 
 use super::{
-    collation, collator,
+    collation,
     error::{SqlError, codes},
     value::Datum,
 };
@@ -161,32 +161,16 @@ impl From<Charset> for Encoding {
     }
 }
 
-impl From<Collation> for Encoding {
-    fn from(collation: Collation) -> Encoding {
-        Encoding::of(collation.into())
-    }
-}
-
 impl Encoding {
-    /// How literals compare with each other.
-    pub fn collator(&self) -> Collator {
-        collator::by_id(self.id, self.collation)
-    }
-
     /// That of a collation.
-    pub fn of(collator: Collator) -> Encoding {
-        Encoding::find(|name, _| name == collator::name(collator)).unwrap_or_default()
+    pub fn of(collation: Collation) -> Encoding {
+        Encoding::find(|name, _| name == collation::name(collation)).unwrap_or_default()
     }
 
     fn find(wanted: impl Fn(&str, u16) -> bool) -> Option<Encoding> {
         let collation::Named { name, id, .. } =
-            *collator::all().find(|known| wanted(known.name, known.id))?;
-        Some(Encoding {
-            charset: Charset::from_id(id)?,
-            name,
-            id,
-            collation: collator::by_name(name).ok()?.base(),
-        })
+            *collation::all().find(|known| wanted(known.name, known.id))?;
+        Some(Encoding { charset: Charset::from_id(id)?, name, id, collation: collation::by_name(name).ok()? })
     }
 
     /// The collation of this name.
@@ -196,7 +180,7 @@ impl Encoding {
     pub fn from_name(name: &str) -> Result<Encoding, SqlError> {
         match Encoding::find(|known, _| known.eq_ignore_ascii_case(name)) {
             Some(encoding) => Ok(encoding),
-            None => collator::by_name(name).map(Encoding::of),
+            None => collation::by_name(name).map(Encoding::of),
         }
     }
 

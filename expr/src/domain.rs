@@ -10,7 +10,10 @@ use twofold_proto::{
 use crate::{
     budget::Kept,
     declared::type_text,
-    expression::{Context, store::stored_value},
+    expression::{
+        Context,
+        store::{invalid_member, stored_value},
+    },
     temporal::{self, DAY},
     types::SqlType,
     value::Datum,
@@ -99,8 +102,8 @@ pub fn check(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Result
     if is_plain(column, value) {
         return Ok(());
     }
-    let is_empty_enum =
-        matches!(column.declared_type, DeclaredType::Enum(_)) && value.as_bytes() == Some(&[]);
+    let is_empty_enum = matches!(column.declared_type, DeclaredType::Enum(_))
+        && (value.as_bytes() == Some(&[]) || *value == invalid_member(column));
     if is_empty_enum || instant(column, value) == Some(temporal::ZERO) {
         return Ok(());
     }

@@ -9,6 +9,8 @@ mod sum;
 mod tests;
 
 use std::{
+    borrow::Cow,
+    cmp::Ordering,
     mem::take,
     ops::{Deref, Range},
 };
@@ -27,7 +29,8 @@ use crate::{
 /// The size of [`GroupTable::recent`].
 const RECENT: usize = 256;
 
-/// Groups, numbered in order of appearance. A group shows the key values of its first row.
+/// Groups, numbered in order of appearance. A group shows the key values of its first row, which is the least one if
+/// the rows have [ranks](crate::aggregate::AggregateKind::Rank).
 ///
 /// [`aggregate::Aggregate::distinct`] is not applied here: the caller removes duplicates and calls [`GroupTable::add_to`].
 #[derive(Debug)]
@@ -41,8 +44,8 @@ pub struct GroupTable<G> {
     columns: Option<Vec<usize>>,
     /// Group numbers by the hash of the unfolded keys. A hit saves computing sort keys.
     recent: Vec<u32>,
-    /// See [`GroupTable::ranked`].
-    is_ranked: bool,
+    /// See [`aggregate::Grouping::unranked`].
+    unranked: usize,
     /// One entry per aggregate.
     states: Vec<States>,
     /// The bytes of all states of one new group.
@@ -68,7 +71,7 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
             shown: folds.then(|| Batch::new(width)),
             columns: grouping.keys.iter().map(column).collect(),
             recent: vec![u32::MAX; if folds { RECENT } else { 0 }],
-            is_ranked: false,
+            unranked: grouping.unranked(),
             state_bytes: states.iter().map(States::group_bytes).sum(),
             states,
             bytes: 0,
@@ -78,15 +81,28 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
         }
     }
 
-    /// Like [`GroupTable::new`], if the last aggregate is the MIN of a unique column. A group then shows the key values of the row that has
-    /// the minimum, in whatever order its rows and partial rows arrive.
-    pub fn ranked(grouping: G) -> GroupTable<G> {
-        GroupTable { is_ranked: true, ..GroupTable::new(grouping) }
-    }
-
-    /// Whether this is the minimum of a ranked group.
-    fn is_first(&self, group: usize, rank: Option<&Datum>) -> bool {
-        matches!(self.states.last(), Some(States::Values(least)) if Some(&least[group]) == rank)
+    /// Keeps a rank if it is the group's least so far, and returns whether it is. `part` returns one of its values.
+    fn lower_rank<'v>(
+        &mut self,
+        group: usize,
+        part: impl Fn(usize, &aggregate::Aggregate) -> Result<Cow<'v, Datum>, SqlError>,
+    ) -> Result<bool, SqlError> {
+        let (ranks, states) = (&self.grouping.aggregates[self.unranked..], &mut self.states[self.unranked..]);
+        let mut is_lower = matches!(states.last(), Some(States::Values(least)) if least[group].is_null());
+        for (at, (rank, states)) in ranks.iter().zip(states).enumerate() {
+            let (States::Values(least), value) = (states, part(at, rank)?) else { return Err(malformed()) };
+            if !is_lower {
+                match state::order(rank, &value, &least[group]) {
+                    Ordering::Greater => return Ok(false),
+                    order => is_lower = order.is_lt(),
+                }
+            }
+            if is_lower {
+                self.bytes += value.bytes().saturating_sub(least[group].bytes());
+                least[group].assign(&value);
+            }
+        }
+        Ok(is_lower)
     }
 
     fn show(&mut self, group: usize, keys: &[Datum]) {
@@ -98,10 +114,11 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
 
     #[inline(never)]
     fn show_if_first(&mut self, group: usize, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
-        if let Some(Expr::Column(rank, _)) =
-            self.grouping.aggregates.last().and_then(|last| last.argument.as_ref())
-            && self.is_first(group, row.get(*rank))
-        {
+        let part = |_, rank: &aggregate::Aggregate| match &rank.argument {
+            Some(Expr::Column(at, _)) if let Some(value) = row.get(*at) => Ok(Cow::Borrowed(value)),
+            other => other.as_ref().ok_or_else(malformed)?.evaluate(row, context).map(Cow::Owned),
+        };
+        if self.lower_rank(group, part)? {
             // Computed keys are still in the buffer.
             let mut keys = take(&mut self.values);
             if self.columns.is_some() {
@@ -121,7 +138,7 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
     /// Those of the expressions, and 1690 if a sum overflows.
     pub fn add(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
         let (group, before) = (self.group_of_row(row, context)?, self.bytes);
-        for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+        for (aggregate, states) in self.grouping.aggregates[..self.unranked].iter().zip(&mut self.states) {
             if !aggregate.distinct {
                 states.add(aggregate, group, row, context, &mut self.bytes)?;
             }
@@ -130,7 +147,7 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
                 context.keep().more(self.bytes - before)?;
             }
         }
-        if self.is_ranked {
+        if self.unranked < self.states.len() {
             self.show_if_first(group, row, context)?;
         }
         Ok(group)
@@ -155,12 +172,12 @@ impl<G: Deref<Target = aggregate::Grouping>> GroupTable<G> {
         }
         let (keys, mut rest) = partial.split_at(self.grouping.keys.len());
         let group = self.group_of_keys(keys);
-        for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+        for (aggregate, states) in self.grouping.aggregates[..self.unranked].iter().zip(&mut self.states) {
             let state;
             (state, rest) = rest.split_at(state::width(aggregate.kind));
             states.merge(aggregate, group, state, context, &mut self.bytes)?;
         }
-        if self.is_ranked && self.is_first(group, partial.last()) {
+        if !rest.is_empty() && self.lower_rank(group, |at, _| Ok(Cow::Borrowed(&rest[at])))? {
             self.show(group, keys);
         }
         Ok(())

@@ -6,7 +6,7 @@
 //! Hashes travel between nodes in Bloom filters. Changing [`hash`] therefore needs a new cluster version.
 
 use hashbrown::{HashTable, hash_table::Entry};
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use crate::{
     batch::Batch,
@@ -250,14 +250,14 @@ pub enum Fold {
     /// As they are.
     None,
     /// Text by its sort key.
-    Text(Collator),
+    Text(Collation),
     /// JSON documents by their value.
     Json,
 }
 
 impl Fold {
     /// The folding for values of this type and collation.
-    pub fn of(sql_type: SqlType, collation: Collator) -> Fold {
+    pub fn of(sql_type: SqlType, collation: Collation) -> Fold {
         match sql_type {
             SqlType::Json => Fold::Json,
             _ if collation.is_binary() || sql_type.is_number() || sql_type.is_date_or_time() => Fold::None,
@@ -292,7 +292,7 @@ impl Fold {
     }
 
     /// Whether the values of one group are equal under this collation.
-    pub fn implies_equality(self, collation: Collator) -> bool {
+    pub fn implies_equality(self, collation: Collation) -> bool {
         self == Fold::None || self == Fold::Text(collation)
     }
 }

@@ -8,7 +8,6 @@ pub mod budget;
 pub mod charset;
 pub mod codec;
 pub mod collation;
-pub mod collator;
 pub mod date_format;
 pub mod decimal;
 pub mod declared;

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::{collation::Collator, schema::ColumnType, value::ValueRef};
+use twofold_proto::{collation::Collation, schema::ColumnType, value::ValueRef};
 
 use super::{
     decimal::Decimal,
@@ -40,7 +40,17 @@ pub enum Datum {
     Wide(Box<Wide>),
     /// A JSON document with dates, times, binary strings or decimals: its text, and the same text with their types marked.
     /// Only JSON functions, comparisons and columns read the second. Any other document is a [`Datum::Text`].
+    /// See also [`Datum::invalid_member`].
     Json(String, Box<str>),
+}
+
+/// The stored forms of [`Datum::invalid_member`]. The first equals `''` in the collations that pad, and the second in those of Unicode 9.0.0.
+pub(crate) const STORED_INVALID_MEMBERS: [&str; 2] = [" ", "\u{1f}"];
+
+/// Whether this text is [`Datum::invalid_member`] if an ENUM column stores it.
+#[inline]
+pub fn is_stored_invalid_member(text: &[u8]) -> bool {
+    matches!(text, [b' ' | 0x1f])
 }
 
 /// Floats of statements are finite, so equality is total.
@@ -144,6 +154,16 @@ impl Datum {
         }
     }
 
+    /// Position 0 of an ENUM that also has the member `''`. Both are the empty string, and only the marked text tells them apart.
+    pub fn invalid_member() -> Datum {
+        Datum::Json(String::new(), "\"\"".into())
+    }
+
+    /// Whether it is [`Datum::invalid_member`]. No document is empty.
+    pub fn is_invalid_member(&self) -> bool {
+        matches!(self, Datum::Json(text, _) if text.is_empty())
+    }
+
     /// A column's value as the cluster keeps it.
     pub fn from_column(value: ValueRef<'_>, column_type: ColumnType, sql_type: SqlType) -> Datum {
         match value {
@@ -161,6 +181,11 @@ impl Datum {
             ValueRef::UInt(value) => Datum::UInt(value),
             ValueRef::Float(value) => Datum::Double(value),
             ValueRef::Text(text) if sql_type == SqlType::Json => json::column_value(text.into_owned()),
+            ValueRef::Text(text)
+                if is_stored_invalid_member(text.as_bytes()) && matches!(sql_type, SqlType::Enum(_)) =>
+            {
+                Datum::invalid_member()
+            }
             ValueRef::Text(text) => Datum::Text(text.into_owned()),
             ValueRef::Binary(bytes) => match sql_type {
                 SqlType::Decimal { precision, scale } if precision > super::decimal::DIGITS_MAX => {
@@ -323,7 +348,7 @@ impl Datum {
     }
 
     /// The sort key of a text, or a copy of any other value.
-    pub fn folded_by(&self, collation: Collator) -> Datum {
+    pub fn folded_by(&self, collation: Collation) -> Datum {
         match self {
             Datum::Text(text) | Datum::Json(text, _) if !collation.is_binary() => {
                 Datum::Binary(collation.sort_key(text))

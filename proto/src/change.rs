@@ -184,7 +184,7 @@ pub fn key_note(row: &RowRef<'_>) -> Result<Vec<u8>, Malformed> {
 impl Schema {
     /// Whether the encoded key holds a sort key, from which the text cannot be recovered.
     pub fn has_collated_key(&self) -> bool {
-        self.primary_key.iter().any(|&column| !self.column(column).collator.is_binary())
+        self.primary_key.iter().any(|&column| !self.column(column).collation.is_binary())
     }
 }
 

@@ -7,9 +7,9 @@
 //! Sort keys are on disk, so they never change: the tables are those of Unicode 9.0.0, whatever Unicode becomes
 //! (docs/internals/decisions/collation.md). `collation/weights.py` makes them, and tells how they are laid out.
 
-mod collator;
 mod levels;
 mod padded;
+mod prefix;
 mod repertoire;
 
 use std::{cmp::Ordering, str::Chars, sync::LazyLock};
@@ -17,12 +17,24 @@ use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-pub use self::collator::{Collator, Strength, bytes_prefix};
-pub use self::repertoire::{LATIN1_HIGH, Repertoire};
+pub use self::{
+    prefix::bytes_prefix,
+    repertoire::{LATIN1_HIGH, Repertoire},
+};
 use crate::format::ClusterVersion;
 
-/// By what text compares. `utf8mb4_0900_as_ci` and `utf8mb4_0900_as_cs` appear as [`Collation::AiCi`]; the internal
-/// `Collator` tells them apart.
+/// The last level of the Unicode Collation Algorithm that a comparison considers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Strength {
+    /// Letters.
+    Primary,
+    /// Accents.
+    Secondary,
+    /// Case, width and other variants.
+    Tertiary,
+}
+
+/// The rules by which text compares.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize, Encode, Decode,
 )]
@@ -31,10 +43,10 @@ pub enum Collation {
     #[default]
     #[n(0)]
     Binary,
-    /// By the primary weights of the Unicode Collation Algorithm, as MySQL's `utf8mb4_0900_ai_ci`: neither case nor accents count,
-    /// spaces at the end do.
+    /// [`Collation::AiCi`] with Unicode's contractions, which MySQL does not apply. Columns that were created as
+    /// `utf8mb4_0900_ai_ci` before cluster version 25 have it, and show that name.
     #[n(1)]
-    AiCi,
+    ContractingAiCi,
     /// By each character's own weight, as MySQL's `utf8mb4_general_ci`: neither case nor accents count, nor spaces at the end;
     /// characters beyond the first 65,536 are all equal.
     #[n(2)]
@@ -80,15 +92,24 @@ pub enum Collation {
     /// MySQL's `latin1_general_cs`: accents and case count.
     #[n(15)]
     Latin1GeneralCs,
+    /// MySQL's `utf8mb4_0900_as_ci`: like [`Collation::AiCi`], but accents count.
+    #[n(16)]
+    AsCi,
+    /// MySQL's `utf8mb4_0900_as_cs`: like [`Collation::AiCi`], but accents and case count.
+    #[n(17)]
+    AsCs,
+    /// By the primary weights of Unicode 9.0.0, as MySQL's `utf8mb4_0900_ai_ci`: trailing spaces count, but neither case nor accents.
+    #[n(18)]
+    AiCi,
 }
 
 impl Collation {
     /// All collations, in the order of their stored numbers.
-    pub const ALL: [Collation; 16] = {
+    pub const ALL: [Collation; 19] = {
         use Collation::*;
         [
             Binary,
-            AiCi,
+            ContractingAiCi,
             GeneralCi,
             PaddedBinary,
             Mb3Binary,
@@ -103,18 +124,53 @@ impl Collation {
             AsciiGeneralCi,
             AsciiBinary,
             Latin1GeneralCs,
+            AsCi,
+            AsCs,
+            AiCi,
         ]
     };
+
+    /// Its number in messages, which is its position in [`Collation::ALL`].
+    pub fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// The collation that MySQL's name for this one stands for.
+    pub fn as_named(self) -> Collation {
+        if self == Collation::ContractingAiCi { Collation::AiCi } else { self }
+    }
+
+    /// The collation of the same name that applies contractions, if there is one.
+    pub fn contracting(self) -> Collation {
+        if self == Collation::AiCi { Collation::ContractingAiCi } else { self }
+    }
+
+    /// Whether it has the weights of Unicode 9.0.0, at any strength.
+    pub fn is_unicode_9(self) -> bool {
+        matches!(self.method(), Method::Primary | Method::Contracting | Method::Levels)
+    }
+
+    /// The last level that it compares.
+    #[inline]
+    pub const fn strength(self) -> Strength {
+        match self {
+            Collation::AsCi => Strength::Secondary,
+            Collation::AsCs => Strength::Tertiary,
+            _ => Strength::Primary,
+        }
+    }
 
     /// The cluster version that introduced it.
     pub fn since(self) -> ClusterVersion {
         use Collation::*;
         match self {
-            Binary | AiCi | GeneralCi => ClusterVersion::V3,
+            Binary | ContractingAiCi | GeneralCi => ClusterVersion::V3,
             PaddedBinary | Mb3Binary | Mb3GeneralCi => ClusterVersion::V4,
             UnicodeCi | Unicode520Ci | Mb3UnicodeCi | Mb3Unicode520Ci | Latin1SwedishCi | Latin1GeneralCi
             | Latin1Binary | AsciiGeneralCi | AsciiBinary => ClusterVersion::V7,
             Latin1GeneralCs => ClusterVersion::V9,
+            AsCi | AsCs => ClusterVersion::V22,
+            AiCi => ClusterVersion::V25,
         }
     }
 
@@ -123,7 +179,8 @@ impl Collation {
     pub const fn repertoire(self) -> Repertoire {
         use Collation::*;
         match self {
-            Binary | AiCi | GeneralCi | PaddedBinary | UnicodeCi | Unicode520Ci => Repertoire::Unicode,
+            Binary | AiCi | ContractingAiCi | AsCi | AsCs | GeneralCi | PaddedBinary | UnicodeCi
+            | Unicode520Ci => Repertoire::Unicode,
             Mb3Binary | Mb3GeneralCi | Mb3UnicodeCi | Mb3Unicode520Ci => Repertoire::Mb3,
             Latin1SwedishCi | Latin1GeneralCi | Latin1GeneralCs | Latin1Binary => Repertoire::Latin1,
             AsciiGeneralCi | AsciiBinary => Repertoire::Ascii,
@@ -137,6 +194,8 @@ impl Collation {
         match self {
             Binary => Method::Bytes,
             AiCi => Method::Primary,
+            ContractingAiCi => Method::Contracting,
+            AsCi | AsCs => Method::Levels,
             GeneralCi => Method::General,
             PaddedBinary | Mb3Binary | AsciiBinary => Method::PaddedBytes,
             Mb3GeneralCi | AsciiGeneralCi => Method::PaddedGeneral,
@@ -150,6 +209,7 @@ impl Collation {
     }
 
     /// Whether a text is its own sort key.
+    #[inline]
     pub fn is_binary(self) -> bool {
         self == Collation::Binary
     }
@@ -165,18 +225,25 @@ impl Collation {
         self.is_by_code_point() || self == Collation::Latin1GeneralCs
     }
 
+    /// Whether no two printable ASCII characters are equal.
+    pub fn is_case_sensitive(self) -> bool {
+        self.is_exact() || self == Collation::AsCs
+    }
+
     /// The byte offset of the first character of a UTF-8 text that columns of this collation cannot hold.
     #[inline]
     pub fn first_unsupported(self, text: &[u8]) -> Option<usize> {
         self.repertoire().first_missing(text)
     }
 
-    /// Appends the sort key of a text. Keys of `AiCi` contain no zero bytes. The key of an ASCII text is at most one byte
-    /// longer than the text.
+    /// Appends the sort key of a text. Keys of `AiCi` contain no zero bytes. At the primary strength, the key of an ASCII text is
+    /// at most one byte longer than the text.
     pub fn put_sort_key(self, text: &str, out: &mut Vec<u8>) {
         match self.method() {
             Method::Bytes => out.extend_from_slice(text.as_bytes()),
-            Method::Primary => put_weights(text, out),
+            Method::Primary => levels::put_primary_codes(text, out),
+            Method::Contracting => put_weights(text, out),
+            Method::Levels => levels::put_sort_key(text, self.strength(), out),
             Method::Table(weights) => weights.put_sort_key(text, out),
             Method::General if text.is_ascii() => {
                 out.extend(text.trim_end_matches(' ').bytes().map(|byte| byte.to_ascii_uppercase()))
@@ -201,9 +268,30 @@ impl Collation {
 
     /// The sort key of a text.
     pub fn sort_key(self, text: &str) -> Vec<u8> {
-        let mut key = Vec::with_capacity(text.len() + 1);
+        let mut key = Vec::with_capacity(text.len() + 1 + 4 * self.strength() as usize);
         self.put_sort_key(text, &mut key);
         key
+    }
+
+    /// The part of a sort key that holds the primary weights.
+    pub(crate) fn primary_part(self, key: &[u8]) -> &[u8] {
+        match self.method() {
+            Method::Levels => key.split(|byte| *byte == levels::SEPARATOR).next().unwrap_or(key),
+            _ => key,
+        }
+    }
+
+    /// Appends bytes that equal words share, and that begin with those of any prefix of the word. They have no useful order.
+    #[inline]
+    pub(crate) fn put_term(self, word: &str, out: &mut Vec<u8>) {
+        match self.method() {
+            Method::Levels => levels::put_term(word, self.strength(), out),
+            Method::PaddedBytes | Method::PaddedGeneral | Method::Table(_) => {
+                self.put_sort_key(word, out);
+                out.pop();
+            }
+            _ => self.put_sort_key(word, out),
+        }
     }
 
     /// A text that has this sort key, for people; where there is none, one that is like it. Of a long one the beginning.
@@ -211,7 +299,15 @@ impl Collation {
     pub fn text_of_key(self, key: &[u8]) -> String {
         const CHARS_MAX: usize = 64;
         match self.method() {
-            Method::Primary => {}
+            Method::Primary | Method::Contracting => {}
+            Method::Levels => {
+                let primary = self.primary_part(key);
+                let letters = Collation::AiCi.text_of_key(primary);
+                return match key.get(primary.len() + 1..) {
+                    Some(further) => levels::respell(&letters, further),
+                    None => letters,
+                };
+            }
             Method::Bytes | Method::General => return String::from_utf8_lossy(key).into_owned(),
             Method::PaddedBytes | Method::PaddedGeneral => {
                 return String::from_utf8_lossy(&unpad(key)).into_owned();
@@ -248,8 +344,20 @@ impl Collation {
     pub fn compare(self, a: &str, b: &str) -> Ordering {
         match self {
             Collation::Binary => a.cmp(b),
-            Collation::AiCi if let Some(order) = first_difference(a.as_bytes(), b.as_bytes()) => order,
-            Collation::AiCi if a.is_ascii() && b.is_ascii() => ascii_codes(a).cmp(ascii_codes(b)),
+            Collation::AiCi | Collation::ContractingAiCi
+                if let Some(order) = first_difference(a.as_bytes(), b.as_bytes()) =>
+            {
+                order
+            }
+            Collation::AiCi | Collation::ContractingAiCi if a.is_ascii() && b.is_ascii() => {
+                ascii_codes(a).cmp(ascii_codes(b))
+            }
+            Collation::AsCi | Collation::AsCs
+                if let Some(order) = first_difference(a.as_bytes(), b.as_bytes())
+                    && order.is_ne() =>
+            {
+                order
+            }
             _ if a == b => Ordering::Equal,
             Collation::GeneralCi if a.is_ascii() && b.is_ascii() => ascii_weights(a).cmp(ascii_weights(b)),
             _ => self.sort_key(a).cmp(&self.sort_key(b)),
@@ -264,6 +372,8 @@ enum Method {
     General,
     PaddedGeneral,
     Primary,
+    Contracting,
+    Levels,
     Table(&'static padded::Weights),
 }
 

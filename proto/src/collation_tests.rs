@@ -13,8 +13,8 @@ fn near_text() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn a_prefix_is_the_start_of_the_sort_key(text in "[aZl \t\x01_]{0,10}[·é\u{301}😀 b]{0,3}") {
-        for collator in Collator::ALL {
-            prop_assert_eq!(collator.sort_key_prefix(&text, &mut vec![1]), bytes_prefix(&collator.sort_key(&text)), "{:?}", collator);
+        for collation in Collation::ALL {
+            prop_assert_eq!(collation.sort_key_prefix(&text, &mut vec![1]), bytes_prefix(&collation.sort_key(&text)), "{:?}", collation);
         }
     }
 
@@ -30,7 +30,7 @@ proptest! {
 
     #[test]
     fn ascii_shortcuts_agree_with_sort_keys(texts in prop::collection::vec("[\\x01\\t _lLm\u{b7}]{0,3}", 20)) {
-        for collation in Collator::ALL {
+        for collation in Collation::ALL {
             for (a, b) in texts.iter().flat_map(|a| texts.iter().map(move |b| (a, b))) {
                 prop_assert_eq!(collation.compare(a, b), collation.sort_key(a).cmp(&collation.sort_key(b)));
             }
@@ -39,11 +39,11 @@ proptest! {
 
     #[test]
     fn sort_keys_compare_as_their_texts(a in near_text(), b in near_text(), any: String) {
-        for collation in Collator::ALL {
+        for collation in Collation::ALL {
             let keys = [&a, &b, &any].map(|text| collation.sort_key(text));
             prop_assert_eq!(collation.compare(&a, &b), keys[0].cmp(&keys[1]));
             prop_assert_eq!(collation.compare(&a, &any), keys[0].cmp(&keys[2]));
-            prop_assert!(collation != Collator::AI_CI || keys.iter().all(|key| !key.contains(&0)));
+            prop_assert!(collation != Collation::AiCi || keys.iter().all(|key| !key.contains(&0)));
         }
     }
 
@@ -65,7 +65,7 @@ fn the_order_is_that_of_the_standard() {
     for line in include_str!("../testdata/collation_test.txt").lines().filter(|line| !line.starts_with('#')) {
         let points = line.split(' ').map(|point| u32::from_str_radix(point, 16).unwrap());
         let text: String = points.map(|point| char::from_u32(point).unwrap()).collect();
-        let key = Collation::AiCi.sort_key(&text);
+        let key = Collation::ContractingAiCi.sort_key(&text);
         assert!(last.0 <= key, "{} is before {line}", last.1);
         last = (key, line);
     }
@@ -82,11 +82,7 @@ fn neither_case_nor_accents_count() {
         ("İstanbul", "istanbul"),
         ("かがみ", "カカミ"),
         ("ﬁ", "FI"),
-        ("ŀ", "L\u{b7}"),
         ("각", "\u{1100}\u{1161}\u{11a8}"),
-        // A breve makes another letter of this one, whatever stands between them.
-        ("й", "И\u{306}"),
-        ("й", "И\u{323}\u{306}"),
         ("a\0b\u{200d}", "ab"),
     ];
     for (a, b) in equal {
@@ -122,6 +118,22 @@ fn neither_case_nor_accents_count() {
 }
 
 #[test]
+fn only_the_older_variant_of_the_default_has_contractions() {
+    // A breve makes another letter of the Cyrillic one, whatever stands between them. A Thai vowel sorts after the consonant that follows it.
+    for (a, b) in [("ŀ", "L\u{b7}"), ("й", "И\u{306}"), ("й", "И\u{323}\u{306}"), ("เก", "กเ")] {
+        assert!(
+            Collation::ContractingAiCi.compare(a, b).is_eq() && Collation::AiCi.compare(a, b).is_ne(),
+            "{a} {b}"
+        );
+    }
+}
+
+#[test]
+fn numbers_are_positions() {
+    assert!((0..).zip(Collation::ALL).all(|(number, collation)| collation.number() == number));
+}
+
+#[test]
 fn general_ci_is_as_mysql_has_it() {
     let general = |a, b| Collation::GeneralCi.compare(a, b);
     for (a, b) in [("Pear  ", "pEAR"), ("ß", "s"), ("É", "e"), ("🍏", "🍐"), ("й", "Й")] {
@@ -135,7 +147,7 @@ fn general_ci_is_as_mysql_has_it() {
 /// Sort keys are on disk: these bytes stay as they are.
 #[test]
 fn golden_sort_keys() {
-    let keys = ["Pear 2,5", "Й", "한", "一", "🍐", "\u{1f9a0}"].map(|text| Collation::AiCi.sort_key(text));
+    let texts = ["Pear 2,5", "Й", "한", "一", "🍐", "\u{1f9a0}"];
     let expected: [&[u8]; 6] = [
         &[125, 103, 95, 129, 7, 87, 13, 90],
         &[146, 205],
@@ -144,7 +156,9 @@ fn golden_sort_keys() {
         &[72, 229],
         &[222, 2, 253, 156],
     ];
-    assert_eq!(keys, expected);
+    for collation in [Collation::AiCi, Collation::ContractingAiCi] {
+        assert_eq!(texts.map(|text| collation.sort_key(text)), expected);
+    }
     assert_eq!(Collation::GeneralCi.sort_key("Pêche "), b"PECHE");
     assert_eq!(Collation::Mb3GeneralCi.sort_key("Pêche "), b"RGEJG!");
     for collation in [Collation::PaddedBinary, Collation::Mb3Binary] {

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use crate::{
-    collation::Collator,
+    collation::Collation,
     filter::{Condition, FILTER_DEPTH_MAX, Filter},
     ids::Version,
     large::STORED_ROW,
@@ -487,7 +487,7 @@ fn condition_holds(
                 (ValueRef::Text(text), ValueRef::Text(other)) => {
                     let definition =
                         current.and_then(|row| row.row.schema().def().columns.get(usize::from(*column)));
-                    let collation = definition.map_or(Collator::BINARY, |column| column.collator);
+                    let collation = definition.map_or(Collation::Binary, |column| column.collation);
                     Some(collation.compare(text, other))
                 }
                 (found, value) => found.compare(value).map_err(Refusal::of_column(*column))?,

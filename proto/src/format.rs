@@ -20,7 +20,7 @@ use minicbor::{Decode, Decoder, Encode};
 use crate::{
     catalog::{ColumnDef, IndexDef, TableDef},
     catalog_delta::CatalogDelta,
-    collation::{Collator, Strength},
+    collation::{Collation, Strength},
     error::{Error, ErrorCode},
     limits::KEY_BYTES_MAX,
     link::{Link, PROTOCOL_VERSION},
@@ -122,8 +122,10 @@ impl ClusterVersion {
         let column = |at: &u16| table.column(*at);
         // Earlier versions count four bytes for a character of any character set.
         let is_long = |index: &IndexDef| {
-            let wide =
-                index.columns.iter().map(|at| ColumnDef { collator: Collator::BINARY, ..column(at).clone() });
+            let wide = index
+                .columns
+                .iter()
+                .map(|at| ColumnDef { collation: Collation::Binary, ..column(at).clone() });
             wide.enumerate()
                 .map(|(position, wide)| wide.key_bytes(index.part(position).prefix))
                 .sum::<usize>()
@@ -153,6 +155,11 @@ impl ClusterVersion {
         if self < ClusterVersion::V25 && table.durability.is_some() {
             return Some(("a table's DURABILITY", ClusterVersion::V25));
         }
+        if self < ClusterVersion::V25
+            && table.columns.iter().any(|column| column.collation == Collation::AiCi)
+        {
+            return Some(("the collation `utf8mb4_0900_ai_ci` without contractions", ClusterVersion::V25));
+        }
         if self < ClusterVersion::V23 && table.purge.is_some() {
             return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
         }
@@ -162,7 +169,7 @@ impl ClusterVersion {
         if self < ClusterVersion::V23 && table.oldest_version() > 1 {
             return Some(("a column that was dropped without a rebuild", ClusterVersion::V23));
         }
-        let has_strength = |column: &ColumnDef| column.collator.strength() > Strength::Primary;
+        let has_strength = |column: &ColumnDef| column.collation.strength() > Strength::Primary;
         if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
             return Some(("an accent-sensitive collation", ClusterVersion::V22));
         }
@@ -250,7 +257,7 @@ impl ClusterVersion {
             if self < ClusterVersion::V8 && column.has_annotations() {
                 return Some((format!("the definition of column `{}`", column.name), ClusterVersion::V8));
             }
-            let since = ColumnDef::from_stored(column).collator.since();
+            let since = ColumnDef::from_stored(column).collation.since();
             let feature = || format!("the collation of column `{}`", column.name);
             (since > self).then(|| (feature(), since))
         })

@@ -56,10 +56,10 @@ fn truncated<'v>(column: &ColumnDef, value: ValueRef<'v>, truncation: Option<usi
     let mut key = match &value {
         ValueRef::Text(text) => {
             // The end of a text affects only the end of its primary weights, so a long text need not be read in full.
-            let (mut read, collator) = (4 * length, column.collator);
+            let (mut read, collation) = (4 * length, column.collation);
             loop {
-                let key = collator.sort_key(&text[..text.floor_char_boundary(read)]);
-                if read >= text.len() || collator.primary_part(&key).len() >= length + TRUNCATED_BYTES_MAX {
+                let key = collation.sort_key(&text[..text.floor_char_boundary(read)]);
+                if read >= text.len() || collation.primary_part(&key).len() >= length + TRUNCATED_BYTES_MAX {
                     break key;
                 }
                 read *= 4;
@@ -337,7 +337,7 @@ mod tests {
     use super::*;
     use crate::{
         catalog::{IndexDef, PartOptions},
-        collation::{Collation, Collator},
+        collation::Collation,
         ids::TableId,
         row::encode_row,
         schema::Column,
@@ -500,10 +500,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_truncated_index_finds_every_row_within_the_bounds(
-            collation in proptest::sample::select(vec![Collator::BINARY, Collator::AI_CI, Collator::AS_CS, Collation::PaddedBinary.into(), Collation::UnicodeCi.into()]),
+            collation in proptest::sample::select(vec![Collation::Binary, Collation::AiCi, Collation::AsCs, Collation::PaddedBinary, Collation::UnicodeCi]),
             start in proptest::sample::select(vec![0, 250, 2000]), run in "[aß \u{301}]", ends in ["[asß \t]{0,9}", "[asß \t]{0,9}"],
         ) {
-            let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collator(collation);
+            let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collation(collation);
             let mut table = TableDef::from_stored(&Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]));
             let parts = vec![PartOptions { prefix: Some(5), descending: false }];
             table.indexes.push(IndexDef { parts, ..Index::new("i", vec![0]).into() });

@@ -105,7 +105,7 @@ pub fn check_key(schema: &Schema, key: &[u8]) -> Result<(), Refusal> {
     for (&index, value) in schema.primary_key.iter().zip(KeyReader::new(schema, key)) {
         let value = value?;
         let column = schema.column(index);
-        if let Some(bytes) = value.as_bytes().filter(|_| column.collator.is_binary()) {
+        if let Some(bytes) = value.as_bytes().filter(|_| column.collation.is_binary()) {
             column.column_type.fit_length(bytes).map_err(Refusal::of_column(index))?;
         } else if matches!(value, ValueRef::Float(float) if float == 0.0 && float.is_sign_negative()) {
             return Err(BAD_KEY.into());
@@ -154,7 +154,7 @@ pub(crate) fn encode_value(column: &ColumnDef, value: &ValueRef<'_>, raw: bool, 
     let Some(width) = column_type.width() else {
         let start = out.len();
         match value {
-            ValueRef::Text(text) if !column.collator.is_binary() => column.collator.put_sort_key(text, out),
+            ValueRef::Text(text) if !column.collation.is_binary() => column.collation.put_sort_key(text, out),
             _ => out.extend_from_slice(
                 value
                     .as_bytes()
@@ -333,14 +333,14 @@ pub(crate) fn split_value<'a>(
 fn shown<'a>(column: &ColumnDef, value: ValueRef<'a>) -> ValueRef<'a> {
     match value {
         ValueRef::Binary(key) if column.column_type.family() == Family::Text => {
-            ValueRef::from(column.collator.text_of_key(&key))
+            ValueRef::from(column.collation.text_of_key(&key))
         }
         value => value,
     }
 }
 
 fn decode_bytes<'a>(column: &ColumnDef, bytes: Cow<'a, [u8]>) -> Result<ValueRef<'a>, Malformed> {
-    if column.column_type.family() == Family::Binary || !column.collator.is_binary() {
+    if column.column_type.family() == Family::Binary || !column.collation.is_binary() {
         return Ok(ValueRef::Binary(bytes));
     }
     let not_text = Malformed("key: text is not UTF-8");

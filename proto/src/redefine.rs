@@ -116,7 +116,7 @@ impl ColumnDef {
             (old, new) => old == new,
         };
         is_wider
-            && (self.collator, self.nullable, self.since) == (new.collator, new.nullable, new.since)
+            && (self.collation, self.nullable, self.since) == (new.collation, new.nullable, new.since)
             && self.vector_dimensions() == new.vector_dimensions()
             && self.is_spread == new.is_spread
             && (self.since == 1 || self.initial_value() == new.initial_value())

@@ -336,10 +336,10 @@ pub fn check_row<'a>(
     check_key(schema, key)?;
     check_body(schema, layout, key.len(), body)?;
     let row = RowRef { schema, layout, key, body };
-    let folds = |&column: &u16| !schema.column(column).collator.is_binary();
+    let folds = |&column: &u16| !schema.column(column).collation.is_binary();
     if schema.primary_key.iter().any(folds) {
         for (position, &column) in schema.primary_key.iter().enumerate().filter(|(_, column)| folds(column)) {
-            let collation = schema.column(column).collator;
+            let collation = schema.column(column).collation;
             let (in_key, text) = (key_column(schema, key, position)?, row.get(column)?);
             if !matches!(text, ValueRef::Text(text) if in_key.as_bytes() == Some(&collation.sort_key(&text)))
             {
@@ -587,7 +587,7 @@ impl<'a> RowEditor<'a> {
         match place {
             Place::Key(_) => return Err(refuse(ResultCode::Malformed)),
             // Its sort key is in the key.
-            _ if !column.collator.is_binary() && schema.primary_key.contains(&index) => {
+            _ if !column.collation.is_binary() && schema.primary_key.contains(&index) => {
                 return Err(refuse(ResultCode::Malformed));
             }
             Place::Fixed { bit, offset, width } => {

@@ -616,7 +616,7 @@ impl Layout {
     fn new(table: &TableDef, since: u32) -> Layout {
         let columns: Vec<StoredColumn<'_>> =
             table.stored_columns().filter(|column| column.is_in(since)).collect();
-        let in_key = |column: u16| table.column(column).collator.is_binary();
+        let in_key = |column: u16| table.column(column).collation.is_binary();
         let bits = columns.len() - table.primary_key.iter().filter(|&&column| in_key(column)).count();
         let bitmap = bits.div_ceil(8);
         let mut layout = Layout {

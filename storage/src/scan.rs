@@ -325,7 +325,7 @@ impl Total {
         if let Total::Best(best) = self {
             let order = match (&value, &*best) {
                 (ValueRef::Text(text), ValueRef::Text(best)) => {
-                    row.schema().column(column).collator.compare(text, best)
+                    row.schema().column(column).collation.compare(text, best)
                 }
                 (value, best) => value.compare(best).map_err(refuse)?.expect("neither is NULL"),
             };

@@ -6,7 +6,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::pattern::matches_pattern,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     privilege::{Level, Object, PartialGrants, Privileges},
@@ -65,7 +65,7 @@ impl Account {
         match self.host.parse::<IpAddr>() {
             Ok(address) => address.to_canonical() == peer,
             Err(_) if self.host == LOCALHOST => peer.is_loopback(),
-            Err(_) => matches_pattern(&peer.to_string(), &self.host, None, Collator::BINARY) == Some(true),
+            Err(_) => matches_pattern(&peer.to_string(), &self.host, None, Collation::Binary) == Some(true),
         }
     }
 

@@ -9,7 +9,7 @@ use twofold_expr::{
     },
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use crate::{
     bind::{Binder, tree::Statement},
@@ -264,9 +264,9 @@ fn golden_functions() {
 proptest! {
     #[test]
     fn like_agrees_with_a_plain_search(text in "[ab]{0,8}", part in "[ab]{0,3}") {
-        prop_assert_eq!(matches_pattern(&text, &format!("%{part}%"), None, Collator::BINARY), Some(text.contains(&part)));
-        prop_assert_eq!(matches_pattern(&text, &format!("{part}%"), None, Collator::BINARY), Some(text.starts_with(&part)));
-        prop_assert_eq!(matches_pattern(&text, &"_".repeat(text.len()), None, Collator::BINARY), Some(true));
+        prop_assert_eq!(matches_pattern(&text, &format!("%{part}%"), None, Collation::Binary), Some(text.contains(&part)));
+        prop_assert_eq!(matches_pattern(&text, &format!("{part}%"), None, Collation::Binary), Some(text.starts_with(&part)));
+        prop_assert_eq!(matches_pattern(&text, &"_".repeat(text.len()), None, Collation::Binary), Some(true));
     }
 
     #[test]

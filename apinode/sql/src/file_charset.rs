@@ -3,7 +3,7 @@
 mod tables;
 
 use encoding_rs::{DecoderResult, Encoding};
-use twofold_expr::{charset::Charset, collator, error::SqlError};
+use twofold_expr::{charset::Charset, collation, error::SqlError};
 use twofold_proto::collation::Collation;
 
 /// The character set of a file.
@@ -92,7 +92,7 @@ impl FileCharset {
 
     /// The character set of a database with this collation.
     pub fn of_database(collation: Collation) -> FileCharset {
-        FileCharset::from_name(collator::charset(collation.into()).name).unwrap_or_default()
+        FileCharset::from_name(collation::charset(collation).name).unwrap_or_default()
     }
 
     /// The same as a connection's character set, if it can be one.

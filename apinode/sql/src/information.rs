@@ -13,7 +13,7 @@ pub mod views;
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use twofold_expr::{
-    collation, collator,
+    collation,
     declared::Declared,
     expression::{Context, tree::Expr},
     types::SqlType,
@@ -21,7 +21,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
-    collation::{Collation, Collator},
+    collation::Collation,
     ids::TableId,
     schema::Schema,
 };
@@ -255,7 +255,7 @@ impl View {
                     vec![name.into(), collation.into(), what.into(), Datum::UInt(most)]
                 };
                 let text = |charset: collation::ColumnCharset, what| {
-                    row(charset.name, collator::name(charset.default.into()), what, charset.char_bytes.into())
+                    row(charset.name, collation::name(charset.default), what, charset.char_bytes.into())
                 };
                 vec![
                     text(collation::ASCII, "US ASCII"),
@@ -273,14 +273,14 @@ impl View {
                         Datum::UInt(known.id.into()),
                         if known.is_default { "Yes" } else { "" }.into(),
                         "Yes".into(),
-                        Datum::UInt(collator::sort_length(known)),
+                        Datum::UInt(collation::sort_length(known)),
                         if known.pads { "PAD SPACE" } else { "NO PAD" }.into(),
                     ]
                 };
-                collator::all().map(row).collect()
+                collation::all().map(row).collect()
             }
             View::CollationCharacterSets => {
-                collator::all().map(|known| vec![known.name.into(), known.charset.into()]).collect()
+                collation::all().map(|known| vec![known.name.into(), known.charset.into()]).collect()
             }
             View::Keywords => keywords::rows(),
             View::Partitions => {
@@ -296,8 +296,8 @@ fn number(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, Datum::UInt)
 }
 
-pub(crate) fn schemata_row(name: &str, collation: Collator) -> Vec<Datum> {
-    ["def", name, collator::charset(collation).name, collator::name(collation)]
+pub(crate) fn schemata_row(name: &str, collation: Collation) -> Vec<Datum> {
+    ["def", name, collation::charset(collation).name, collation::name(collation)]
         .map(Datum::from)
         .into_iter()
         .chain([Datum::Null, "NO".into()])
@@ -350,7 +350,7 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
         let generation = declared.is_generated().then(|| escaped_expression(column));
         let data_type = twofold_expr::declared::effective_type(column).keyword();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
-        let charset = collator::charset(column.collator);
+        let charset = collation::charset(column.collation);
         let chars =
             (text || sql_type.is_binary() && column.geometry_type().is_none()).then(|| match sql_type {
                 SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
@@ -394,7 +394,7 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
             number(scale.filter(|_| precision.is_some())),
             number(time.then(|| sql_type.decimals().into())),
             if text { charset.name.into() } else { Datum::Null },
-            if text { collator::name(column.collator).into() } else { Datum::Null },
+            if text { collation::name(column.collation).into() } else { Datum::Null },
             column_type.clone(),
             key.clone(),
             extra.clone(),
@@ -410,8 +410,8 @@ pub(crate) fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec
 /// Like [`column_rows`], for a table whose rows are computed.
 pub(crate) fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
     let column = |(name, sql_type): &(String, SqlType)| {
-        let collator = if sql_type.is_text() { collator::DEFAULT } else { Collator::BINARY };
-        ColumnDef { collator, nullable: true, ..sql_type.column(name) }
+        let collation = if sql_type.is_text() { collation::DEFAULT } else { Collation::Binary };
+        ColumnDef { collation, nullable: true, ..sql_type.column(name) }
     };
     let mut rows = defined_column_rows(
         name,

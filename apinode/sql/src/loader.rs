@@ -16,11 +16,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{
-    collation::{Collation, Collator},
-    stored_program::TriggerEvent,
-    value::Value,
-};
+use twofold_proto::{collation::Collation, stored_program::TriggerEvent, value::Value};
 
 use crate::{
     bind::{
@@ -58,7 +54,7 @@ pub(crate) struct Variable {
     /// In lower case, without `@`.
     pub name: String,
     pub usage: Usage,
-    pub collator: Collator,
+    pub collation: Collation,
 }
 
 /// How SET reads a variable.
@@ -244,7 +240,7 @@ impl<'l> Loading<'l> {
         for (variable, value) in self.loader.variables.iter().zip(&slots[self.table().columns.len()..]) {
             let fits = check_size(&assigned, &variable.name, value).is_ok();
             let value = if fits { value.clone() } else { Datum::Null };
-            assigned.insert(variable.name.clone(), UserValue { value, collator: variable.collator });
+            assigned.insert(variable.name.clone(), UserValue { value, collation: variable.collation });
         }
     }
 

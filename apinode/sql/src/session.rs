@@ -8,10 +8,11 @@ pub(crate) mod variables;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use twofold_cluster_client::contracting::ContractingDatabases;
 use twofold_expr::{
     budget::{Kept, STATEMENT_MAX},
     charset::{Charset, Encoding},
-    collator,
+    collation,
     error::{SqlError, codes},
     expression::{Context, Warnings, variable},
     sql_mode::SqlMode,
@@ -20,7 +21,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    collation::{Collation, Collator},
+    collation::Collation,
     format::ClusterVersion,
     globals::Globals,
     limits::VALUE_BYTES_MAX,
@@ -126,7 +127,7 @@ pub struct BindScope {
 /// The parts of a [`BindScope`] that are cheap to copy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct BindSettings {
-    collator: Collator,
+    collation: Collation,
     sql_mode: SqlMode,
     locale: Option<Locale>,
     duty: Duty,
@@ -226,8 +227,8 @@ pub struct Session {
     pub database: Option<String>,
     /// The default collation of that database.
     pub database_collation: Collation,
-    /// The collator whose base that is.
-    database_collator: Collator,
+    /// The databases that keep the older variant of the default collation.
+    pub contracting: ContractingDatabases,
     /// Whether each statement is a transaction of its own unless one was begun.
     pub autocommit: bool,
     /// Of transactions to come.
@@ -321,8 +322,8 @@ impl Session {
             connection,
             identity,
             database: None,
-            database_collation: collator::DEFAULT.base(),
-            database_collator: collator::DEFAULT,
+            database_collation: collation::DEFAULT,
+            contracting: ContractingDatabases::default(),
             autocommit: true,
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
@@ -379,6 +380,7 @@ impl Session {
             cluster: self.cluster,
             replication: self.replication,
             cluster_version: self.cluster_version,
+            contracting: self.contracting.clone(),
             sql: self.sql,
             has_link_targets: self.has_link_targets,
             binary_log: self.binary_log,
@@ -460,41 +462,36 @@ impl Session {
         self.isolation = if is_raised { Isolation::Serializable } else { isolation };
     }
 
-    /// By what literals compare with each other.
+    /// The collation of literals.
     pub fn collation(&self) -> Collation {
-        self.collator().base()
-    }
-
-    /// The default collation of the current database.
-    pub fn database_collator(&self) -> Collator {
-        self.database_collator.unless_changed(self.database_collation)
-    }
-
-    /// Changes it.
-    pub fn set_database_collator(&mut self, collator: Collator) {
-        (self.database_collation, self.database_collator) = (collator.base(), collator);
-    }
-
-    /// [`Session::collation`] with its strength.
-    pub(crate) fn collator(&self) -> Collator {
-        match self.charsets.connection.collator() {
+        match self.collation_in(self.database.as_deref(), self.charsets.connection.collation) {
             // Older nodes lack the collation. The substitutes agree with it on ASCII letters and digits.
-            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary.into(),
-            newer if !self.has_collation(newer) => Collation::GeneralCi.into(),
+            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary,
+            newer if !self.has_collation(newer) => Collation::GeneralCi,
             collation => collation,
         }
     }
 
+    /// The variant of a collation that a database uses. Without a database, it is the one that suits any table.
+    pub(crate) fn collation_in(&self, database: Option<&str>, collation: Collation) -> Collation {
+        self.contracting.collation_in(self.cluster_version, database, collation)
+    }
+
+    /// The variant of a collation that all data nodes can evaluate.
+    pub(crate) fn collation_for_cluster(&self, collation: Collation) -> Collation {
+        if self.cluster_version < ClusterVersion::V25 { collation.contracting() } else { collation }
+    }
+
     /// Whether all nodes can evaluate the collation. Nodes of version 3 are never sent expressions.
-    fn has_collation(&self, collation: Collator) -> bool {
+    fn has_collation(&self, collation: Collation) -> bool {
         collation.since() <= self.cluster_version.max(ClusterVersion::V4)
     }
 
-    pub(crate) fn check_collator(&self, collation: Collator) -> Result<Collator, SqlError> {
-        if self.has_collation(collation) {
+    pub(crate) fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
+        if self.has_collation(collation.contracting()) {
             return Ok(collation);
         }
-        let feature = format!("collation {}", collator::name(collation));
+        let feature = format!("collation {}", collation::name(collation));
         Err(self.cluster_version.unsupported(&feature, collation.since()).into())
     }
 
@@ -510,6 +507,7 @@ impl Session {
         context.sql_mode = self.sql_mode;
         context.time_zone = self.time_zone.clone();
         context.lacks_zero_dates = self.cluster_version < ClusterVersion::V7;
+        context.stores_invalid_members = self.cluster_version >= ClusterVersion::V25;
         context.searches.probes = self.number("vector_index_probes").unwrap_or(0) as usize;
         context
     }
@@ -616,7 +614,7 @@ impl Session {
 
     fn bind_settings(&self) -> BindSettings {
         let Session { sql_mode, locale, duty, functions, is_replica, .. } = *self;
-        BindSettings { collator: self.collator(), sql_mode, locale, duty, functions, is_replica }
+        BindSettings { collation: self.collation(), sql_mode, locale, duty, functions, is_replica }
     }
 
     /// Whether this equals [`Session::bind_scope`], which allocates.
@@ -687,7 +685,7 @@ impl Session {
 
     /// Like [`Session::user_variable`], with the collation.
     pub(crate) fn user_value(&self, name: &str) -> variable::UserValue {
-        let unset = || variable::UserValue { value: Datum::Null, collator: self.collator() };
+        let unset = || variable::UserValue { value: Datum::Null, collation: self.collation() };
         self.user_variables.get(&name.to_lowercase()).cloned().unwrap_or_else(unset)
     }
 
@@ -695,7 +693,7 @@ impl Session {
     ///
     /// # Errors
     /// 1038 if all together would take too much.
-    pub fn set_user(&mut self, name: &str, value: Datum, collator: Collator) -> Result<(), SqlError> {
+    pub fn set_user(&mut self, name: &str, value: Datum, collation: Collation) -> Result<(), SqlError> {
         let name = name.to_lowercase();
         let value = match value {
             Datum::Null => {
@@ -706,7 +704,7 @@ impl Session {
             other => other,
         };
         variable::check_size(&self.user_variables, &name, &value)?;
-        self.user_variables.insert(name, variable::UserValue { value, collator });
+        self.user_variables.insert(name, variable::UserValue { value, collation });
         Ok(())
     }
 
@@ -719,7 +717,7 @@ impl Session {
         }
         // Connections could be single-byte before columns could.
         if encoding.charset.char_bytes() > 1 {
-            self.check_collator(encoding.collator())?;
+            self.check_collation(encoding.collation)?;
         }
         Ok(encoding)
     }
@@ -877,15 +875,15 @@ mod tests {
     fn variables_of_the_user_are_bounded() {
         let mut session = Session::new(7, Identity::root());
         assert_eq!(session.user_variable("a"), Datum::Null);
-        assert_eq!(session.set_user("A", Datum::Date(0), Collator::AI_CI), Ok(()));
+        assert_eq!(session.set_user("A", Datum::Date(0), Collation::AiCi), Ok(()));
         assert_eq!(session.user_variable("a"), "1970-01-01".into());
         let long = Datum::Text("x".repeat(variable::BYTES_MAX - 1000));
-        assert_eq!(session.set_user("long", long.clone(), Collator::AI_CI), Ok(()));
-        assert_eq!(session.set_user("long", long.clone(), Collator::AI_CI), Ok(()));
-        assert_eq!(session.set_user("a", long, Collator::AI_CI).unwrap_err().number(), 1038);
-        assert_eq!(session.set_user("long", Datum::Null, Collator::AI_CI), Ok(()));
+        assert_eq!(session.set_user("long", long.clone(), Collation::AiCi), Ok(()));
+        assert_eq!(session.set_user("long", long.clone(), Collation::AiCi), Ok(()));
+        assert_eq!(session.set_user("a", long, Collation::AiCi).unwrap_err().number(), 1038);
+        assert_eq!(session.set_user("long", Datum::Null, Collation::AiCi), Ok(()));
         let all = (0..=variable::VARIABLES_MAX)
-            .map(|number| session.set_user(&format!("v{number}"), Datum::Int(1), Collator::AI_CI));
+            .map(|number| session.set_user(&format!("v{number}"), Datum::Int(1), Collation::AiCi));
         assert_eq!(all.filter(Result::is_err).count(), 2);
     }
 }

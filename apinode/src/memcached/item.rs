@@ -156,7 +156,7 @@ impl Items {
         if schema.primary_key != [key] {
             return Err(wrong(format!("needs `{}` to be its only primary key column", config.key)));
         }
-        if !schema.column(key).collator.is_exact() {
+        if !schema.column(key).collation.is_exact() {
             return Err(wrong(format!(
                 "needs `{}` to compare by code points: declare it COLLATE utf8mb4_bin",
                 config.key

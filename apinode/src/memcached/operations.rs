@@ -251,7 +251,7 @@ impl Item<'_> {
                     Some(value) => value,
                     // A padded key column is stored in the body as well.
                     None if items.schema().primary_key == [other] => {
-                        ValueRef::from(items.schema().column(other).collator.text_of_key(key))
+                        ValueRef::from(items.schema().column(other).collation.text_of_key(key))
                     }
                     None => items.omitted(other, now),
                 },

@@ -1,6 +1,6 @@
 //! Reads a statement event, with the settings of its session.
 
-use twofold_expr::{charset::Charset, collator};
+use twofold_expr::{charset::Charset, collation};
 use twofold_proto::wire::{Malformed, Reader};
 
 use crate::{
@@ -52,7 +52,7 @@ pub(super) struct Query {
 
 /// The name of a collation that Twofold has.
 pub(super) fn collation_name(id: u16) -> Option<&'static str> {
-    collator::all().find(|known| known.id == id).map(|known| known.name)
+    collation::all().find(|known| known.id == id).map(|known| known.name)
 }
 
 impl Query {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twofold_expr::{collator, types::SqlType, value::Datum};
+use twofold_expr::{collation, types::SqlType, value::Datum};
 use twofold_proto::{
     catalog::{CatalogTable, ColumnDef, DeclaredType, DefaultCollation},
     collation::Repertoire,
@@ -162,7 +162,7 @@ impl<'a> ReplicaTable<'a> {
         let (mut later, mut place) = (Vec::new(), "FIRST".to_owned());
         for column @ ColumnText { def, text, .. } in &self.parts.columns {
             match source(column) {
-                Some(old) if old.text != *text || old.def.collator != def.collator || !kept.is_sorted() => {
+                Some(old) if old.text != *text || old.def.collation != def.collation || !kept.is_sorted() => {
                     clauses.push(format!("CHANGE COLUMN {} {text} {place}", quoted(&old.def.name)));
                 }
                 Some(_) => {}
@@ -183,8 +183,8 @@ impl<'a> ReplicaTable<'a> {
 /// The characters of a table's default character set.
 fn repertoire(table: &CatalogTable) -> Repertoire {
     match &table.default_collation {
-        Some(DefaultCollation::Named(name)) if let Ok(collator) = collator::by_name(name) => {
-            collator.repertoire()
+        Some(DefaultCollation::Named(name)) if let Ok(collation) = collation::by_name(name) => {
+            collation.repertoire()
         }
         _ => Repertoire::Unicode,
     }

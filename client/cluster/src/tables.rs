@@ -18,7 +18,7 @@ use twofold_proto::{
     way_back::WAY_BACK_TABLE,
 };
 
-use crate::request::CatalogVersion;
+use crate::{contracting::ContractingDatabases, request::CatalogVersion};
 
 /// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
 pub const TOKEN_KEY_TABLE: &str = Definitions::TOKEN_KEY_TABLE;
@@ -49,6 +49,8 @@ pub struct Tables {
     pub partitions: u16,
     /// Which of memcached's keys live in which of them, by the config.
     pub prefixes: Vec<MemcachedPrefix>,
+    /// The databases that keep the older variant of the default collation.
+    pub contracting: ContractingDatabases,
     definitions: Definitions,
     by_name: OrdMap<Arc<str>, Arc<Schema>>,
     sql_settings: SqlSettings,
@@ -80,18 +82,22 @@ impl Tables {
         new: &Definitions,
     ) -> Result<Tables, Error> {
         let (mut by_name, mut loaded) = (self.by_name.clone(), self.loaded);
+        let mut contracting = self.contracting.clone();
         let mut affected = new.affected_tables(old);
         if sql_settings.has_mysql_rules() != self.sql_settings.has_mysql_rules() {
             affected.extend(new.tables().map(|table| table.id));
         }
         for table in affected.iter().filter_map(|&id| old.table_by_id(id)) {
-            by_name.remove(&*table.name);
+            if by_name.remove(&*table.name).is_some() {
+                contracting.remove(table);
+            }
         }
         let tables = affected.iter().filter_map(|&id| new.table_by_id(id));
         for table in tables.filter(|table| !SECRET_TABLES.contains(&&*table.name)) {
             let schema = new.schema(table).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let schema = schema.with_normal_json(sql_settings.has_mysql_rules());
             by_name.insert(table.name.as_str().into(), Arc::new(schema));
+            contracting.add(table);
             loaded += 1;
         }
         Ok(Tables {
@@ -99,6 +105,7 @@ impl Tables {
             partitions: self.partitions,
             prefixes: self.prefixes.clone(),
             definitions: new.clone(),
+            contracting,
             by_name,
             sql_settings,
             binary_log: new.binary_log(),

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use twofold_cluster_client::{client::LARGE_REQUEST_BYTES_MAX, request::Operations};
 use twofold_expr::domain;
+use twofold_expr::expression::json::without_false_decimals;
 use twofold_proto::{
     catalog::{DeclaredType, Purpose},
     error::{Error, ErrorCode, counted},
@@ -174,7 +175,16 @@ fn stored<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueR
 
 #[cold]
 fn converted<'v>(schema: &Schema, index: u16, value: ValueRef<'v>) -> Result<ValueRef<'v>, Error> {
-    let value = fitted(schema, index, value)?;
+    let value = match fitted(schema, index, value)? {
+        ValueRef::Text(text)
+            if schema.has_normal_json()
+                && schema.column(index).declared_type == DeclaredType::Json
+                && let Some(normal) = without_false_decimals(&text) =>
+        {
+            normal.into()
+        }
+        other => other,
+    };
     match domain::converted(schema, schema.column(index), &value)? {
         // The caller would not find the row by the key that it has given.
         Some(_) if schema.primary_key.contains(&index) => {

@@ -18,7 +18,7 @@ pub fn compare(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ord
     Ok(Some(match (a, b) {
         (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
         (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
-        (Datum::Text(a), Datum::Text(b)) => context.collator().compare(a, b),
+        (Datum::Text(a), Datum::Text(b)) => context.collation().compare(a, b),
         _ => return compare_others(a, b, context),
     }))
 }
@@ -27,7 +27,7 @@ fn compare_others(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<
     Ok(match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => None,
         (Datum::Text(a) | Datum::Json(a, _), Datum::Text(b) | Datum::Json(b, _)) => {
-            Some(context.collator().compare(a, b))
+            Some(context.collation().compare(a, b))
         }
         _ if a.is_string() == b.is_string() => Some(order(a, b)),
         // A string that is no date sorts before every date.

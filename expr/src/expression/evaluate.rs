@@ -53,11 +53,11 @@ impl Expr {
                     None => Ok(Datum::Null),
                 }
             }
-            Expr::Collated(inner, collator) => {
-                context.with_collator(*collator, || inner.evaluate(row, context))
+            Expr::Collated(inner, collation) => {
+                context.with_collation(*collation, || inner.evaluate(row, context))
             }
-            Expr::SortKey(inner, collator) => {
-                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded_by(*collator))
+            Expr::SortKey(inner, collation) => {
+                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded_by(*collation))
             }
             Expr::Convert(inner, conversion) => conversion.apply(inner.evaluate(row, context)?, context),
             Expr::Cast(inner, sql_type) => cast(inner.evaluate(row, context)?, *sql_type, context),
@@ -138,8 +138,8 @@ impl Expr {
     ) -> Result<(), SqlError> {
         match (self.stored(row, context), self) {
             (Some(stored), _) => value.assign(stored),
-            (_, Expr::SortKey(inner, collator)) if let Some(stored) = inner.stored(row, context) => {
-                Fold::Text(*collator).apply_into(stored, value);
+            (_, Expr::SortKey(inner, collation)) if let Some(stored) = inner.stored(row, context) => {
+                Fold::Text(*collation).apply_into(stored, value);
             }
             _ => *value = self.evaluate(row, context)?,
         }

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     Binary, Context,
@@ -29,7 +29,7 @@ struct Known {
     /// Keeps the address from being reused.
     list: Arc<Vec<Expr>>,
     uses: u8,
-    set: Option<(Collator, Set)>,
+    set: Option<(Collation, Set)>,
     branches: Option<Branches>,
 }
 
@@ -37,7 +37,7 @@ struct Known {
 #[derive(Debug)]
 struct Branches {
     /// The collation of the context.
-    collator: Collator,
+    collation: Collation,
     columns: Vec<KeyColumn>,
     positions: BTreeMap<Vec<Sorted>, Vec<usize>>,
     /// The branches without such a key, which are always tried.
@@ -48,7 +48,7 @@ struct Branches {
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct KeyColumn {
     index: usize,
-    collator: Collator,
+    collation: Collation,
     /// That of its constants.
     domain: Domain,
 }
@@ -62,11 +62,11 @@ impl LongLists {
         list: &Arc<Vec<Expr>>,
         context: &Context<'_>,
     ) -> Option<Option<bool>> {
-        let (mut known, collator) = (self.used(list), context.collator());
+        let (mut known, collation) = (self.used(list), context.collation());
         if known.uses == USES_MIN {
-            known.set = set_of(list, collator, context).map(|set| (collator, set));
+            known.set = set_of(list, collation, context).map(|set| (collation, set));
         }
-        known.set.as_ref().filter(|(own, _)| *own == collator)?.1.contains(value)
+        known.set.as_ref().filter(|(own, _)| *own == collation)?.1.contains(value)
     }
 
     /// The positions of the branches of an OR that are not known to be false for a row; `None` if all must be tried.
@@ -80,9 +80,9 @@ impl LongLists {
         if known.uses == USES_MIN {
             known.branches = Branches::of(list, context);
         }
-        let branches = known.branches.as_ref().filter(|own| own.collator == context.collator())?;
-        let part = |&KeyColumn { index, collator, domain }: &KeyColumn| {
-            (Domain::of(&row[index], collator)? == domain).then(|| Sorted(row[index].folded_by(collator)))
+        let branches = known.branches.as_ref().filter(|own| own.collation == context.collation())?;
+        let part = |&KeyColumn { index, collation, domain }: &KeyColumn| {
+            (Domain::of(&row[index], collation)? == domain).then(|| Sorted(row[index].folded_by(collation)))
         };
         let key: Vec<Sorted> = branches.columns.iter().map(part).collect::<Option<_>>()?;
         let mut all =
@@ -136,15 +136,15 @@ impl Branches {
             memory.more_to_spare(bytes).then_some(())?;
             positions.entry(key).or_default().push(at);
         }
-        Some(Branches { collator: context.collator(), columns, positions, others, _memory: memory })
+        Some(Branches { collation: context.collation(), columns, positions, others, _memory: memory })
     }
 }
 
 /// The column and the folded constant of `column = constant`, unless the constant is NULL.
 fn equality(condition: &Expr, context: &Context<'_>) -> Option<(KeyColumn, Datum)> {
-    let (condition, collator) = match condition {
-        Expr::Collated(inner, collator) => (&**inner, *collator),
-        other => (other, context.collator()),
+    let (condition, collation) = match condition {
+        Expr::Collated(inner, collation) => (&**inner, *collation),
+        other => (other, context.collation()),
     };
     let Expr::Binary(Binary::Equal, left, right) = condition else { return None };
     let ((&Expr::Column(index, _), constant) | (constant, &Expr::Column(index, _))) = (&**left, &**right)
@@ -152,7 +152,7 @@ fn equality(condition: &Expr, context: &Context<'_>) -> Option<(KeyColumn, Datum
         return None;
     };
     let value = is_fixed(constant).then(|| constant.evaluate(&[], context))?.ok()?;
-    Some((KeyColumn { index, collator, domain: Domain::of(&value, collator)? }, value.folded_by(collator)))
+    Some((KeyColumn { index, collation, domain: Domain::of(&value, collation)? }, value.folded_by(collation)))
 }
 
 /// Whether an item has one value for a whole context, and contains no list.
@@ -165,9 +165,9 @@ fn is_fixed(item: &Expr) -> bool {
     }
 }
 
-fn set_of(list: &[Expr], collator: Collator, context: &Context<'_>) -> Option<Set> {
+fn set_of(list: &[Expr], collation: Collation, context: &Context<'_>) -> Option<Set> {
     list.iter().all(is_fixed).then_some(())?;
-    let mut set = Set::with_collator(context.keep(), collator);
+    let mut set = Set::with_collation(context.keep(), collation);
     for item in list {
         set.insert(item.evaluate(&[], context).ok()?);
         set.charge_if_spare().then_some(())?;

@@ -46,7 +46,7 @@ pub use function::Function;
 use pattern::Pattern;
 pub use set::Set;
 
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::Collation;
 pub use typing::{common_type, datum_type};
 
 /// Operators of two operands.
@@ -236,6 +236,8 @@ pub struct Context<'a> {
     pub sql_mode: SqlMode,
     /// Whether the cluster version is too old for columns to hold zero dates.
     pub lacks_zero_dates: bool,
+    /// Whether the cluster version lets an ENUM store [`Datum::invalid_member`].
+    pub stores_invalid_members: bool,
     /// By what texts compare right now.
     pub collation: Cell<Collation>,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
@@ -256,8 +258,6 @@ pub struct Context<'a> {
     pub time_zone: TimeZone,
     /// A running statement's full-text searches.
     pub searches: crate::search::Searches,
-    /// The collator whose base is `collation`.
-    collator: Cell<Collator>,
     /// The work of functions that take much longer than the size of their arguments suggests, in units of about 10 ns.
     work: Cell<u64>,
     /// The values that are given, of all that the statement keeps.
@@ -285,6 +285,7 @@ impl<'a> Context<'a> {
             loaded_rows: None,
             sql_mode: SqlMode::default(),
             lacks_zero_dates: false,
+            stores_invalid_members: false,
             collation: Cell::default(),
             no_auto_value_on_zero: false,
             warnings: RefCell::default(),
@@ -295,7 +296,6 @@ impl<'a> Context<'a> {
             generators: None,
             time_zone: TimeZone::default(),
             searches: Default::default(),
-            collator: Cell::default(),
             work: Cell::default(),
             kept,
             pattern: RefCell::default(),
@@ -324,6 +324,7 @@ impl<'a> Context<'a> {
             loaded_rows: self.loaded_rows,
             sql_mode: self.sql_mode,
             lacks_zero_dates: self.lacks_zero_dates,
+            stores_invalid_members: self.stores_invalid_members,
             no_auto_value_on_zero,
             insert_id: self.insert_id,
             variables: self.variables,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use regex::RegexBuilder;
-use twofold_proto::collation::{Collation, Collator};
+use twofold_proto::collation::Collation;
 
 use super::{
     Context, Function,
@@ -56,7 +56,7 @@ impl Context<'_> {
     /// # Errors
     /// 1139 for one that makes no sense, or is too large.
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
-        let flags = Flags { exact: self.collator().is_case_sensitive(), ..Flags::default() };
+        let flags = Flags { exact: self.collation().is_case_sensitive(), ..Flags::default() };
         self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))?
     }
 
@@ -254,10 +254,10 @@ pub(super) fn is_like(
 ) -> Result<bool, SqlError> {
     let matched = match (of, pattern) {
         (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
-            matches_pattern(&bytewise(of), &bytewise(pattern), escape, Collator::BINARY)
+            matches_pattern(&bytewise(of), &bytewise(pattern), escape, Collation::Binary)
         }
-        (Datum::Text(of), Datum::Text(pattern)) => matches_pattern(of, pattern, escape, context.collator()),
-        _ => matches_pattern(&of.text(), &pattern.text(), escape, context.collator()),
+        (Datum::Text(of), Datum::Text(pattern)) => matches_pattern(of, pattern, escape, context.collation()),
+        _ => matches_pattern(&of.text(), &pattern.text(), escape, context.collation()),
     };
     matched.ok_or_else(|| {
         SqlError::new(codes::BAD_PATTERN, "Got error 'text too long for this pattern' from LIKE")
@@ -269,12 +269,17 @@ const LIKE_MAX: usize = 1 << 25;
 
 /// Whether a text is like a pattern: `%` is any text, `_` any character. Characters compare one by one. `None` if that takes too
 /// long, which it does only for long texts and long patterns.
-pub fn matches_pattern(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
+pub fn matches_pattern(
+    text: &str,
+    pattern: &str,
+    escape: Option<char>,
+    collation: Collation,
+) -> Option<bool> {
     like_ascii(text, pattern, escape, collation).or_else(|| like_chars(text, pattern, escape, collation))
 }
 
 /// LIKE for an ASCII text and a plain pattern; `None` for others.
-fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
+fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
     let is_short = text.len().saturating_mul(pattern.len()) <= LIKE_MAX / 2;
     let literals = pattern.as_bytes().split(|byte| *byte == b'%');
     (is_short && is_plain_pattern(pattern, escape) && text.is_ascii())
@@ -322,7 +327,7 @@ pub(crate) fn has_literals<'l>(
     true
 }
 
-fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collator) -> Option<bool> {
+fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
     let mut buffer = Vec::new();
     let mut text: Vec<Letter> = text.chars().map(Letter::new).collect();
     let mut parts = Vec::new();
@@ -383,7 +388,7 @@ impl Letter {
         Letter { char, digest: 0 }
     }
 
-    fn digest(&mut self, collation: Collator, buffer: &mut Vec<u8>) -> u32 {
+    fn digest(&mut self, collation: Collation, buffer: &mut Vec<u8>) -> u32 {
         if self.digest == 0 {
             buffer.clear();
             collation.put_sort_key(self.char.encode_utf8(&mut [0; 4]), buffer);
@@ -393,9 +398,9 @@ impl Letter {
         self.digest
     }
 
-    fn equals(&mut self, other: &mut Letter, collation: Collator, buffer: &mut Vec<u8>) -> bool {
+    fn equals(&mut self, other: &mut Letter, collation: Collation, buffer: &mut Vec<u8>) -> bool {
         // This collation gives one weight to all characters beyond the Basic Multilingual Plane, but MySQL's LIKE tells them apart.
-        let lacks_weight = collation.base() == Collation::UnicodeCi && self.char.max(other.char) > '\u{ffff}';
+        let lacks_weight = collation == Collation::UnicodeCi && self.char.max(other.char) > '\u{ffff}';
         if self.char == other.char || collation.is_exact() || lacks_weight {
             return self.char == other.char;
         }
@@ -417,10 +422,10 @@ mod tests {
     #[test]
     fn characters_compare_as_their_collation_does() {
         let characters = || ('\0'..='\x7f').chain("äÄßẞ\u{301}ﬃﬄ㍿ﷺ한국😀😁".chars()).map(String::from);
-        for collation in Collator::ALL {
+        for collation in Collation::ALL {
             for pattern in characters().filter(|pattern| pattern != "%" && pattern != "_") {
                 for text in characters() {
-                    let expected = Some(match (collation.base(), &*text) {
+                    let expected = Some(match (collation, &*text) {
                         (Collation::UnicodeCi, "😀" | "😁") => text == pattern,
                         _ => collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq(),
                     });
@@ -438,7 +443,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(5000))]
         #[test]
         fn the_ascii_path_agrees_with_the_general_one(text in "[aAb ]{0,8}", pattern in "[aaAb%%]{0,6}", exact: bool) {
-            let collation = if exact { Collation::PaddedBinary.into() } else { Collator::AI_CI };
+            let collation = if exact { Collation::PaddedBinary } else { Collation::AiCi };
             prop_assert_eq!(like_ascii(&text, &pattern, Some('!'), collation), like_chars(&text, &pattern, Some('!'), collation));
         }
     }

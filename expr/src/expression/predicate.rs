@@ -27,7 +27,9 @@ impl Expr {
                     _ => with_both(left, right, row, context, |a, b| comparison(*operator, a, b, context)),
                 }
             }
-            Expr::Collated(inner, collator) => context.with_collator(*collator, || inner.truth(row, context)),
+            Expr::Collated(inner, collation) => {
+                context.with_collation(*collation, || inner.truth(row, context))
+            }
             Expr::All(list) => logic(list.iter(), row, context, false),
             Expr::Any(list) if list.len() >= long_list::LENGTH_MIN => long_disjunction(list, row, context),
             Expr::Any(list) => logic(list.iter(), row, context, true),

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{Binary, Context, evaluate::binary, tree::Quantified};
 use crate::{
@@ -76,7 +76,7 @@ pub(super) enum Domain {
 
 impl Domain {
     /// `None` for NULL.
-    pub fn of(value: &Datum, collation: Collator) -> Option<Domain> {
+    pub fn of(value: &Datum, collation: Collation) -> Option<Domain> {
         Some(match value {
             Datum::Null => return None,
             Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Domain::Exact,
@@ -114,13 +114,13 @@ pub struct Set {
     is_reduced: bool,
     has_null: bool,
     /// By what texts compare.
-    collation: Collator,
+    collation: Collation,
     kept: Kept,
 }
 
 impl Set {
     /// A set without values, whose texts compare under this collation.
-    pub fn with_collator(kept: Kept, collation: Collator) -> Set {
+    pub fn with_collation(kept: Kept, collation: Collation) -> Set {
         Set {
             values: Vec::new(),
             value_bytes: 0,
@@ -247,12 +247,12 @@ pub fn any_decides<'v>(
     value: &Datum,
     quantified: &Quantified,
     others: impl IntoIterator<Item = &'v Datum>,
-    collator: Collator,
+    collation: Collation,
     context: &Context<'_>,
 ) -> Result<bool, SqlError> {
     let results = others.into_iter().map(|other| binary(quantified.operator, value, other, context));
     let mut decisions = results.map(|holds| Ok((holds? == Datum::from(true)) != quantified.all));
     let decision =
-        context.with_collator(collator, || decisions.find(|decision| !matches!(decision, Ok(false))));
+        context.with_collation(collation, || decisions.find(|decision| !matches!(decision, Ok(false))));
     decision.unwrap_or(Ok(false))
 }

@@ -20,7 +20,7 @@ use crate::{
     sql_mode::SqlMode,
     temporal,
     types::SqlType,
-    value::{Datum, double_text_within, split_number},
+    value::{Datum, STORED_INVALID_MEMBERS, double_text_within, split_number},
     wide::Wide,
 };
 
@@ -116,12 +116,22 @@ pub fn implicit_value(
 ) -> Result<Value, SqlError> {
     let implicit = match sql_type {
         _ if sql_type.is_temporal() => return stored_date(temporal::ZERO, sql_type, context),
+        SqlType::Enum(_) if context.stores_invalid_members => return Ok(invalid_member(column)),
         SqlType::Enum(_) => return Ok(String::new().into()),
         SqlType::Json => "null".into(),
         string if string.is_string() => "".into(),
         _ => Datum::Int(0),
     };
     stored_value(&implicit, column, sql_type, 1, context)
+}
+
+/// What an ENUM stores for position 0. That is the empty string, unless a member is.
+pub(crate) fn invalid_member(column: &ColumnDef) -> Value {
+    let is_taken =
+        matches!(&column.declared_type, DeclaredType::Enum(members) if members.iter().any(String::is_empty));
+    let text = STORED_INVALID_MEMBERS[usize::from(column.collation.is_unicode_9())];
+    let stored = column.column_type.fit(text.to_owned().into()).ok().filter(|_| is_taken);
+    stored.unwrap_or_else(|| String::new().into())
 }
 
 /// The [`position`] of an ENUM's empty value, in a spelling that is unlikely to be a member.
@@ -328,7 +338,7 @@ impl Target<'_> {
     }
 
     fn text(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
-        let repertoire = self.column.collator.repertoire();
+        let repertoire = self.column.collation.repertoire();
         let mut text = match datum {
             Datum::Binary(bytes) if repertoire == Repertoire::Latin1 => {
                 Charset::Latin1.decode(bytes).unwrap_or_default().into_owned()
@@ -412,14 +422,17 @@ impl Target<'_> {
     }
 
     fn member(&self, datum: &Datum) -> Result<Value, SqlError> {
+        if datum.is_invalid_member() {
+            return Ok(invalid_member(self.column));
+        }
         let (text, members) = (datum.text(), self.column.members());
         let text = text.trim_end_matches(' ');
         let numbered = |number: usize| members.get(number.checked_sub(1)?);
         let member = if super::datum_type(datum).is_number() {
             numbered(datum.to_f64() as usize)
         } else {
-            let collator = self.column.collator;
-            let named = members.iter().find(|member| collator.compare(member, text).is_eq());
+            let collation = self.column.collation;
+            let named = members.iter().find(|member| collation.compare(member, text).is_eq());
             named.or_else(|| numbered(position(text)?))
         };
         // LOAD DATA has already reported the value that it has replaced by the empty string.
@@ -429,7 +442,12 @@ impl Target<'_> {
         if member.is_none() && !is_reported && !is_position_zero {
             self.misfit(self.truncated())?;
         }
-        Ok(member.cloned().unwrap_or_default().into())
+        Ok(match member {
+            None if self.context.stores_invalid_members && text != POSITION_ZERO => {
+                invalid_member(self.column)
+            }
+            _ => member.cloned().unwrap_or_default().into(),
+        })
     }
 
     /// The members that a text lists or a number's bits select, in the order of the declaration.
@@ -443,9 +461,9 @@ impl Target<'_> {
             }
             .into();
         } else if !text.trim_end_matches(' ').is_empty() {
-            let collator = self.column.collator;
+            let collation = self.column.collation;
             for item in text.trim_end_matches(' ').split(',') {
-                match members.iter().position(|member| collator.compare(member, item).is_eq()) {
+                match members.iter().position(|member| collation.compare(member, item).is_eq()) {
                     Some(position) => chosen |= 1 << position.min(127),
                     None => is_valid = false,
                 }

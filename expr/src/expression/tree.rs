@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     Binary, Context, Conversion, Function, Unary, declaration::Declaration, named_function::NamedFunction,
@@ -20,7 +20,7 @@ pub struct Quantified {
     /// With all, not with any.
     pub all: bool,
     /// By what texts compare.
-    pub collation: Collator,
+    pub collation: Collation,
 }
 
 /// An expression, its names resolved.
@@ -57,9 +57,9 @@ pub enum Expr {
     /// A function.
     Call(Function, Vec<Expr>),
     /// A comparison by a collation, or a text that is to be compared by it.
-    Collated(Box<Expr>, Collator),
+    Collated(Box<Expr>, Collation),
     /// What compares by its bytes as a value does by a collation.
-    SortKey(Box<Expr>, Collator),
+    SortKey(Box<Expr>, Collation),
     /// An implicit conversion.
     Convert(Box<Expr>, Conversion),
     /// A built-in function that is not a [`Function`].

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{Function, function::Call, tree::Expr};
 use crate::{
@@ -21,7 +21,7 @@ pub struct UserValue {
     /// Its value.
     pub value: Datum,
     /// The collation that the value had when it was assigned. Only text uses it.
-    pub collator: Collator,
+    pub collation: Collation,
 }
 
 /// The values that a running statement has assigned, by name in lower case.
@@ -63,12 +63,12 @@ pub(super) fn read(call: &Call<'_>) -> Result<Datum, SqlError> {
     Ok(assigned(call)?.borrow().get(&*call.text(0)).map_or(&call.values[1], |own| &own.value).clone())
 }
 
-/// The arguments are the variable's name, its new value, and the position of its collation in [`Collator::ALL`].
+/// The arguments are the variable's name, its new value, and the position of its collation in [`Collation::ALL`].
 pub(super) fn assign(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (mut variables, name, value) = (assigned(call)?.borrow_mut(), call.text(0), &call.values[1]);
     check_size(&variables, &name, value)?;
-    let collator = Collator::ALL.get(call.bits(2)? as usize).copied().unwrap_or(Collator::BINARY);
-    variables.insert(name.into_owned(), UserValue { value: value.clone(), collator });
+    let collation = Collation::ALL.get(call.bits(2)? as usize).copied().unwrap_or(Collation::Binary);
+    variables.insert(name.into_owned(), UserValue { value: value.clone(), collation });
     Ok(value.clone())
 }
 

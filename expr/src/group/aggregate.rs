@@ -1,6 +1,6 @@
 //! The keys and aggregates that a grouping computes.
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::state;
 use crate::{
@@ -24,6 +24,14 @@ pub struct Grouping {
 }
 
 impl Grouping {
+    /// The number of aggregates before those of the kind [`AggregateKind::Rank`].
+    pub fn unranked(&self) -> usize {
+        self.aggregates
+            .iter()
+            .rposition(|aggregate| aggregate.kind != AggregateKind::Rank)
+            .map_or(0, |at| at + 1)
+    }
+
     /// The columns of a partial row: the keys, then the state of each aggregate.
     pub fn partial_width(&self) -> usize {
         self.keys.len() + self.aggregates.iter().map(|aggregate| state::width(aggregate.kind)).sum::<usize>()
@@ -40,7 +48,7 @@ pub struct Aggregate {
     /// Equal values count once.
     pub distinct: bool,
     /// By what texts compare.
-    pub collation: Collator,
+    pub collation: Collation,
     /// The options of GROUP_CONCAT, whose `argument` is the concatenation of its operands.
     pub concat: Option<Box<Concat>>,
 }
@@ -72,7 +80,7 @@ impl Aggregate {
         let of = self.argument.as_ref().map_or(SqlType::Null, |argument| argument.sql_type(parameters));
         match (self.kind, typing::integer_digits(of)) {
             (AggregateKind::Count, _) => SqlType::BIGINT,
-            (AggregateKind::Min | AggregateKind::Max | AggregateKind::SameRow, _) => of,
+            (AggregateKind::Min | AggregateKind::Max | AggregateKind::SameRow | AggregateKind::Rank, _) => of,
             (AggregateKind::Sum, Some(digits)) => typing::decimal_type(digits + 22, of.decimals()),
             (AggregateKind::Avg, Some(digits)) => {
                 typing::decimal_type(digits, crate::decimal::quotient_scale(of.decimals()))

@@ -35,7 +35,7 @@ use crate::{
 pub(super) fn width(kind: AggregateKind) -> usize {
     use AggregateKind::*;
     match kind {
-        Count | Sum | Min | Max | BitAnd | BitOr | BitXor | GroupConcat => 1,
+        Count | Sum | Min | Max | BitAnd | BitOr | BitXor | GroupConcat | Rank => 1,
         Avg | SameRow => 2,
         StdPop | StdSamp | VarPop | VarSamp => 3,
     }
@@ -61,7 +61,7 @@ impl States {
         match aggregate.kind {
             Count => States::Counts(Vec::new()),
             Sum | Avg => States::Sums(Vec::new()),
-            Min | Max | BitAnd | BitOr | BitXor => States::Values(Vec::new()),
+            Min | Max | BitAnd | BitOr | BitXor | Rank => States::Values(Vec::new()),
             StdPop | StdSamp | VarPop | VarSamp => States::Moments(Vec::new()),
             GroupConcat => States::Pieces(Vec::new(), 0),
             SameRow => States::Firsts(Vec::new()),
@@ -288,7 +288,7 @@ fn combine(
     Ok(())
 }
 
-fn order(aggregate: &Aggregate, a: &Datum, b: &Datum) -> Ordering {
+pub(super) fn order(aggregate: &Aggregate, a: &Datum, b: &Datum) -> Ordering {
     match (a, b) {
         _ if let Some(Expr::Convert(_, Conversion::Declare(of @ SqlType::Json))) = aggregate.argument => {
             json::sort_key(a, of).cmp(&json::sort_key(b, of))

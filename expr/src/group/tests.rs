@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     aggregate::{Aggregate, Grouping},
@@ -17,7 +17,7 @@ const TEXT: Expr = Expr::Column(0, SqlType::Varchar(9));
 const NUMBER: Expr = Expr::Column(1, SqlType::BIGINT);
 
 fn aggregate(kind: AggregateKind, argument: Expr) -> Aggregate {
-    Aggregate { kind, argument: Some(argument), distinct: false, collation: Collator::AI_CI, concat: None }
+    Aggregate { kind, argument: Some(argument), distinct: false, collation: Collation::AiCi, concat: None }
 }
 
 fn concat(order: Vec<(Expr, bool)>, max_bytes: usize) -> Aggregate {
@@ -30,7 +30,7 @@ fn all_kinds() -> Grouping {
     let mut aggregates = of_number.map(|kind| aggregate(kind, NUMBER)).to_vec();
     let third = Expr::binary(Binary::Divide, NUMBER, Expr::Constant(Datum::Int(3), SqlType::BIGINT));
     aggregates.extend([aggregate(Sum, third), concat(vec![(NUMBER, true)], 9), concat(Vec::new(), 9)]);
-    Grouping { keys: vec![(TEXT, Fold::Text(Collator::AI_CI))], aggregates }
+    Grouping { keys: vec![(TEXT, Fold::Text(Collation::AiCi))], aggregates }
 }
 
 fn texts(mut groups: GroupTable<&Grouping>, context: &Context<'_>) -> Vec<String> {

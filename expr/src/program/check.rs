@@ -1,6 +1,6 @@
 //! Validation of a program without the schemas of its tables.
 
-use twofold_proto::{collation::Collator, format::ClusterVersion, wire::Malformed};
+use twofold_proto::{collation::Collation, format::ClusterVersion, wire::Malformed};
 
 use super::{
     JOINS_MAX, JoinKind,
@@ -191,8 +191,8 @@ impl Checker {
         Ok(size + self.measure(values.iter().filter(|value| !is_column(value)))?)
     }
 
-    fn measure_collated(&mut self, expr: &Expr, collator: Collator) -> Result<Linear, Malformed> {
-        let size = self.meter.measure_collated(expr, collator, &|index, _| self.strings.get(index).copied());
+    fn measure_collated(&mut self, expr: &Expr, collation: Collation) -> Result<Linear, Malformed> {
+        let size = self.meter.measure_collated(expr, collation, &|index, _| self.strings.get(index).copied());
         size.ok_or(Malformed("program: an expression cannot run on a data node"))
     }
 
@@ -201,7 +201,7 @@ impl Checker {
         let mut total = Linear::default();
         for (key, folding) in &grouping.keys {
             let size = self
-                .measure_collated(key, if let Fold::Text(by) = folding { *by } else { Collator::BINARY })?;
+                .measure_collated(key, if let Fold::Text(by) = folding { *by } else { Collation::Binary })?;
             if *folding != Fold::None {
                 self.meter.cost += Linear { fixed: 0, ..size } * KEY_GROWTH;
             }
@@ -212,6 +212,9 @@ impl Checker {
                 && (aggregate.argument.is_some() || aggregate.kind == AggregateKind::Count);
             require(is_valid, "program: invalid aggregate")?;
             self.meter.cost += Linear::fixed(UNIT);
+            if aggregate.kind == AggregateKind::Rank {
+                self.meter.version = Some(ClusterVersion::V25);
+            }
             if let Some(argument) = &aggregate.argument {
                 total += self.measure_collated(argument, aggregate.collation)?;
             }

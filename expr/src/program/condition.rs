@@ -3,7 +3,7 @@
 //! A comparison of a column with constants becomes a test of an integer against a range or a sorted list, so the constants are
 //! converted only once. Each such test keeps its expression for values that it does not expect.
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     cost::{KEY_GROWTH, Linear, UNIT, Usage},
@@ -52,7 +52,7 @@ pub(super) enum Test {
         otherwise: Option<bool>,
     },
     Texts {
-        collation: Collator,
+        collation: Collation,
         sorted_keys: Vec<Vec<u8>>,
         otherwise: Option<bool>,
     },
@@ -123,7 +123,7 @@ impl Condition {
             Expr::Any(parts) => logic(parts, true),
             Expr::Unary(Unary::Not, inner) => Condition::Not(Box::new(Condition::new(inner, cost))),
             _ => Condition::Leaf {
-                direct: direct(expr, Collator::BINARY),
+                direct: direct(expr, Collation::Binary),
                 expr: expr.clone(),
                 cost: cost(expr),
             },
@@ -204,7 +204,7 @@ impl Test {
     }
 }
 
-pub(super) fn direct(expr: &Expr, collation: Collator) -> Option<(usize, Test)> {
+pub(super) fn direct(expr: &Expr, collation: Collation) -> Option<(usize, Test)> {
     match expr {
         &Expr::Collated(ref inner, collation) => direct(inner, collation),
         Expr::Binary(Binary::Equal, of, constant)
@@ -250,7 +250,7 @@ fn comparison(operator: Binary, of: SqlType, constant: &Expr) -> Option<Test> {
     Some(Test::Range { domain, low, high, inside })
 }
 
-fn list(of: SqlType, items: &[Expr], collation: Collator) -> Option<Test> {
+fn list(of: SqlType, items: &[Expr], collation: Collation) -> Option<Test> {
     let is_null = |item: &Expr| matches!(item, Expr::Constant(Datum::Null, _));
     let otherwise = if items.iter().any(is_null) { None } else { Some(false) };
     let values = items.iter().filter(|item| !is_null(item));

@@ -7,7 +7,7 @@
 use std::ops::{Add, AddAssign, Mul};
 
 use smallvec::SmallVec;
-use twofold_proto::{collation::Collator, format::ClusterVersion, limits::ROW_BYTES_MAX};
+use twofold_proto::{collation::Collation, format::ClusterVersion, limits::ROW_BYTES_MAX};
 
 use super::{call_codec, expr_codec::marks};
 use crate::{
@@ -162,11 +162,12 @@ impl Meter {
     pub fn measure_collated(
         &mut self,
         expr: &Expr,
-        collator: Collator,
+        collation: Collation,
         columns: Columns<'_>,
     ) -> Option<Linear> {
-        let size = self.nested(expr, columns, DEPTH_MAX - marks(collator))?;
-        self.add_marks(marks(collator), size);
+        let size = self.nested(expr, columns, DEPTH_MAX - marks(collation))?;
+        self.add_marks(marks(collation), size);
+        self.version = self.version.max(Some(collation.since()));
         Some(size)
     }
 
@@ -195,7 +196,13 @@ impl Meter {
     #[inline(never)]
     fn operator(&mut self, expr: &Expr, columns: Columns<'_>, levels: usize) -> Option<Linear> {
         let (mut operands, mut is_pushable) = (SmallVec::<[Linear; 4]>::new(), true);
-        let marks = if let Expr::Collated(_, by) | Expr::SortKey(_, by) = expr { marks(*by) } else { 0 };
+        let marks = match expr {
+            Expr::Collated(_, by) | Expr::SortKey(_, by) => {
+                self.version = self.version.max(Some(by.since()));
+                marks(*by)
+            }
+            _ => 0,
+        };
         expr.visit_children(|child| {
             match is_pushable.then(|| self.nested(child, columns, (levels - 1).saturating_sub(marks))) {
                 Some(Some(size)) => operands.push(size),

@@ -2,7 +2,7 @@
 //! From cluster version 14 on, the client's time can follow.
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     ids::{IndexId, TableId},
     search::Search,
     time::ClusterTime,
@@ -177,13 +177,13 @@ fn read_output(reader: &mut Reader<'_>) -> Result<Output, Malformed> {
 }
 
 fn put_key((key, fold): &(Expr, Fold), out: &mut Vec<u8>) {
-    put_marked(key, if let Fold::Text(collator) = fold { *collator } else { Collator::BINARY }, out);
+    put_marked(key, if let Fold::Text(collation) = fold { *collation } else { Collation::Binary }, out);
     match fold {
         Fold::None => out.put_u8(0),
         Fold::Json => out.put_u8(1),
-        Fold::Text(collator) => {
+        Fold::Text(collation) => {
             out.put_u8(2);
-            put_collator(*collator, out);
+            put_collation(*collation, out);
         }
     }
 }
@@ -193,7 +193,7 @@ fn read_key(reader: &mut Reader<'_>) -> Result<(Expr, Fold), Malformed> {
     let fold = match reader.u8()? {
         0 => Fold::None,
         1 => Fold::Json,
-        2 => Fold::Text(read_collator(Some(&mut key), reader)?),
+        2 => Fold::Text(read_collation(Some(&mut key), reader)?),
         _ => return Err(Malformed("program: unknown folding")),
     };
     Ok((key, fold))
@@ -205,7 +205,7 @@ fn put_aggregate(aggregate: &Aggregate, out: &mut Vec<u8>) {
         put_marked(argument, aggregate.collation, out)
     });
     out.put_u8(aggregate.distinct.into());
-    put_collator(aggregate.collation, out);
+    put_collation(aggregate.collation, out);
     put_option(aggregate.concat.as_deref(), out, |concat, out| {
         put_list(&concat.order, out, |(key, descending), out| {
             put_expr(key, out);
@@ -228,6 +228,6 @@ fn read_aggregate(reader: &mut Reader<'_>) -> Result<Aggregate, Malformed> {
     };
     let kind = AggregateKind::from_name(read_text(reader)?).ok_or(Malformed("program: unknown aggregate"))?;
     let (mut argument, distinct) = (read_option(reader, read_expr)?, read_flag(reader)?);
-    let collation = read_collator(argument.as_mut(), reader)?;
+    let collation = read_collation(argument.as_mut(), reader)?;
     Ok(Aggregate { kind, argument, distinct, collation, concat: read_option(reader, concat)? })
 }

@@ -1,11 +1,11 @@
 //! The encoding of expressions and types. Operators are encoded by their position in the tables below, so new
 //! ones go at the end. Functions are encoded by name.
 //!
-//! A collation is written as its number. The two accent-sensitive ones are the exception: they are written as `utf8mb4_0900_ai_ci`,
+//! A collation is written as its number. The two accent-sensitive ones are the exception: they are written as number 1,
 //! and the operand beside them is wrapped in one or two *marks*. A mark is a binary sort key, which changes no value.
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -48,24 +48,24 @@ pub(super) const BINARY: [Binary; 19] = {
 };
 
 /// The collations that are written with no, one and two marks.
-const MARKED: [Collator; 3] = [Collator::AI_CI, Collator::AS_CI, Collator::AS_CS];
+const MARKED: [Collation; 3] = [Collation::ContractingAiCi, Collation::AsCi, Collation::AsCs];
 
 /// The number of marks that a collation is written with.
 #[inline]
-pub(crate) fn marks(collator: Collator) -> usize {
-    match collator {
-        Collator::AS_CI => 1,
-        Collator::AS_CS => 2,
+pub(crate) fn marks(collation: Collation) -> usize {
+    match collation {
+        Collation::AsCi => 1,
+        Collation::AsCs => 2,
         _ => 0,
     }
 }
 
 /// Removes the marks from an operand, and returns the collation that they make of `written`.
-pub(crate) fn take_marks(operand: &mut Expr, written: Collator) -> Collator {
+pub(crate) fn take_marks(operand: &mut Expr, written: Collation) -> Collation {
     let mut marks = 0;
-    while written == Collator::AI_CI
+    while written == Collation::ContractingAiCi
         && marks + 1 < MARKED.len()
-        && let Expr::SortKey(inner, Collator::BINARY) = operand
+        && let Expr::SortKey(inner, Collation::Binary) = operand
     {
         (*operand, marks) = (std::mem::replace(&mut **inner, Expr::NULL), marks + 1);
     }
@@ -73,22 +73,22 @@ pub(crate) fn take_marks(operand: &mut Expr, written: Collator) -> Collator {
 }
 
 /// Appends an operand with the marks of a collation.
-pub(super) fn put_marked(operand: &Expr, collator: Collator, out: &mut Vec<u8>) {
-    (0..marks(collator)).for_each(|_| out.put_u8(SORT_KEY));
+pub(super) fn put_marked(operand: &Expr, collation: Collation, out: &mut Vec<u8>) {
+    (0..marks(collation)).for_each(|_| out.put_u8(SORT_KEY));
     put_expr(operand, out);
-    (0..marks(collator)).for_each(|_| put_collator(Collator::BINARY, out));
+    (0..marks(collation)).for_each(|_| put_collation(Collation::Binary, out));
 }
 
-pub(super) fn put_collator(collator: Collator, out: &mut Vec<u8>) {
-    out.put_u8(if marks(collator) > 0 { Collator::AI_CI } else { collator }.number());
+pub(super) fn put_collation(collation: Collation, out: &mut Vec<u8>) {
+    out.put_u8(if marks(collation) > 0 { Collation::ContractingAiCi } else { collation }.number());
 }
 
 /// Reads a collation, and removes its marks from the operand.
-pub(super) fn read_collator(
+pub(super) fn read_collation(
     operand: Option<&mut Expr>,
     reader: &mut Reader<'_>,
-) -> Result<Collator, Malformed> {
-    match read_choice(&Collator::ALL, reader)? {
+) -> Result<Collation, Malformed> {
+    match read_choice(&Collation::ALL, reader)? {
         written if marks(written) > 0 => Err(Malformed("program: unknown tag")),
         written => Ok(operand.map_or(written, |operand| take_marks(operand, written))),
     }
@@ -334,10 +334,10 @@ pub(super) fn put_expr(expr: &Expr, out: &mut Vec<u8>) {
         Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..) => {
             put_expr(&Expr::Call(Function::Stored, call_codec::flattened(expr)), out);
         }
-        Expr::Collated(inner, collator) | Expr::SortKey(inner, collator) => {
+        Expr::Collated(inner, collation) | Expr::SortKey(inner, collation) => {
             start(if matches!(expr, Expr::Collated(..)) { COLLATED } else { SORT_KEY }, &[]);
-            put_marked(inner, *collator, out);
-            put_collator(*collator, out);
+            put_marked(inner, *collation, out);
+            put_collation(*collation, out);
         }
         Expr::Convert(inner, conversion) => {
             start(CONVERT, &[inner]);
@@ -398,8 +398,8 @@ pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr
         }
         tag @ (COLLATED | SORT_KEY) => {
             let mut inner = boxed(reader)?;
-            let collator = read_collator(Some(&mut inner), reader)?;
-            if tag == COLLATED { Expr::Collated(inner, collator) } else { Expr::SortKey(inner, collator) }
+            let collation = read_collation(Some(&mut inner), reader)?;
+            if tag == COLLATED { Expr::Collated(inner, collation) } else { Expr::SortKey(inner, collation) }
         }
         CONVERT => Expr::Convert(boxed(reader)?, read_conversion(reader)?),
         _ => return Err(Malformed("program: unknown expression")),

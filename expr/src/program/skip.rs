@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     index::{EntryRange, truncation},
     row::RowRef,
     schema::{Index, Schema},
@@ -36,7 +36,7 @@ const EARLY_SEEKS: u32 = 15;
 
 /// The column that a condition confines to one range, and the inclusive bounds. The extreme values mean an open end.
 fn range_of(condition: &Expr) -> Option<(usize, Domain, i64, i64)> {
-    let (column, Test::Range { domain, low, high, inside }) = direct(condition, Collator::BINARY)? else {
+    let (column, Test::Range { domain, low, high, inside }) = direct(condition, Collation::Binary)? else {
         return None;
     };
     match (inside, low, high) {
@@ -63,7 +63,7 @@ fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option
         let &(Expr::Column(ref at, _), fold) = key else { return None };
         let &(column, sql_type) = program.columns.get(*at)?;
         let position = schema.key_columns(index).iter().position(|own| *own == column)?;
-        (fold == Fold::of(sql_type, schema.column(column).collator)).then_some(position + 1)
+        (fold == Fold::of(sql_type, schema.column(column).collation)).then_some(position + 1)
     };
     keys.iter().try_fold(0, |deepest, key| Some(depth(key)?.max(deepest))).filter(|depth| *depth > 0)
 }

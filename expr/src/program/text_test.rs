@@ -2,7 +2,7 @@
 //!
 //! Under every collation, a printable ASCII character equals no other, except possibly itself in the other case.
 
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::cost::{UNIT, Usage};
 use crate::{
@@ -41,7 +41,7 @@ fn text_of(constant: &Expr) -> Option<&str> {
 
 impl TextTest {
     /// Equality with one of a few constants.
-    pub fn one_of(items: &[Expr], collation: Collator) -> Option<TextTest> {
+    pub fn one_of(items: &[Expr], collation: Collation) -> Option<TextTest> {
         let ignores_padding = collation.compare("", " ").is_eq();
         let word = |item| {
             let text = text_of(item)?.as_bytes();
@@ -56,7 +56,7 @@ impl TextTest {
         })
     }
 
-    pub fn like(pattern: &Expr, escape: Option<char>, collation: Collator) -> Option<TextTest> {
+    pub fn like(pattern: &Expr, escape: Option<char>, collation: Collation) -> Option<TextTest> {
         let pattern = text_of(pattern)
             .filter(|pattern| pattern.len() <= u8::MAX.into() && is_plain_pattern(pattern, escape))?;
         let literals = pattern.split('%').map(Vec::from).collect();

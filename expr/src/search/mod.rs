@@ -10,7 +10,7 @@ mod score;
 use std::{cell::RefCell, rc::Rc};
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     search::{
         Search, SearchTerm,
         words::{Parser, Tokenizer},
@@ -67,7 +67,7 @@ impl Syntax {
     fn from_bytes(bytes: &[u8]) -> Option<Syntax> {
         let &[collation, parser, mode] = bytes else { return None };
         let parser = if parser == 0 { Parser::Default } else { Parser::Ngram };
-        let tokenizer = Tokenizer { parser, collation: *Collator::ALL.get(usize::from(collation))? };
+        let tokenizer = Tokenizer { parser, collation: *Collation::ALL.get(usize::from(collation))? };
         Some(Syntax { tokenizer, is_boolean: mode != 0 })
     }
 }

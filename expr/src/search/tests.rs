@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn query(parser: Parser, is_boolean: bool, text: &str) -> Result<TextQuery, SqlError> {
-    let tokenizer = Tokenizer { parser, collation: Collator::AI_CI };
+    let tokenizer = Tokenizer { parser, collation: Collation::AiCi };
     parse::parse(Syntax { tokenizer, is_boolean }, text.to_owned())
 }
 

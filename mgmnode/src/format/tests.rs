@@ -102,7 +102,8 @@ fn table() -> Table {
     let integers = [T::Bool, T::I8, T::I16, T::I32, T::I64, T::U8, T::U16, T::U32, T::U64];
     let others = [T::F32, T::F64, T::Date, T::DateTime, T::Timestamp];
     let strings = [T::Text { max_chars: 300 }, T::Binary { max_bytes: 70_000 }];
-    let collations = [C::Binary, C::AiCi, C::GeneralCi, C::PaddedBinary, C::Mb3Binary, C::Mb3GeneralCi];
+    let collations =
+        [C::Binary, C::ContractingAiCi, C::GeneralCi, C::PaddedBinary, C::Mb3Binary, C::Mb3GeneralCi];
     let values = [
         Value::Null,
         Value::Bool(true),

@@ -9,7 +9,7 @@ use twofold_binlog::{
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::{
     budget::Kept,
-    collator,
+    collation,
     error::{SqlError, codes},
     sql_mode::SqlMode,
     value::Datum,
@@ -103,7 +103,7 @@ impl Draft {
         let line = match self.bind(&session, &text)? {
             Some(Define::CreateTable { table, constraints, .. }) => {
                 let mut table = TableDef::from_stored(&table);
-                settle_default(&mut table, collator::DEFAULT);
+                settle_default(&mut table, collation::DEFAULT);
                 let constraints = constraint::Scope { session: &session, tables: &[] }
                     .declare_for(&mut table, &constraints)?;
                 let lines = Line::of_table(&table, &constraints);
@@ -125,7 +125,7 @@ impl Draft {
                 line
             }
             Some(Define::CreateDatabase { .. }) => {
-                format!("COLLATE {}", collator::name(collator::by_name(&definition.collation)?))
+                format!("COLLATE {}", collation::name(collation::by_name(&definition.collation)?))
             }
             Some(Define::Program(ref program))
                 if let ProgramDefinition::Create { program, .. } = &**program =>

@@ -1,10 +1,10 @@
 //! The lines in which the definitions of two servers are compared.
 
 use twofold_binlog::write::mariadb_text;
-use twofold_expr::collator;
+use twofold_expr::collation;
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, IndexMethod, TableDef},
-    collation::Collator,
+    collation::Collation,
     constraint::{Constraints, ReferentialAction},
     search::{Method, words::Parser},
     value::Value,
@@ -55,8 +55,8 @@ impl PartialEq for Line {
 }
 
 /// MariaDB has other names for the newer collations of utf8mb4.
-fn may_be_renamed(collation: Collator) -> bool {
-    let name = collator::name(collation);
+fn may_be_renamed(collation: Collation) -> bool {
+    let name = collation::name(collation);
     mariadb_text(name) != name
 }
 
@@ -90,7 +90,7 @@ impl Line {
         let mut lines = Line::of_columns(&table, &parts);
         lines.extend(parts.keys.iter().map(Line::of_key));
         lines.extend(parts.constraints.iter().map(Line::of_constraint));
-        let rewriting = if may_be_renamed(parts.collator) { Rewriting::OnMariaDb } else { Rewriting::Never };
+        let rewriting = if may_be_renamed(parts.collation) { Rewriting::OnMariaDb } else { Rewriting::Never };
         lines.push(Line::in_table(&parts.options, Part::Other, rewriting));
         for line in parts.partitioning.iter().flat_map(|clause| clause.lines()) {
             let text = line.trim_start_matches([' ', '(']).trim_end_matches(',');
@@ -114,7 +114,7 @@ impl Line {
 
     fn of_columns(table: &TableDef, parts: &TableText<'_>) -> Vec<Line> {
         let lines = |parts: &TableText<'_>| -> Vec<Line> {
-            parts.columns.iter().map(|column| Line::of_column(column, parts.collator)).collect()
+            parts.columns.iter().map(|column| Line::of_column(column, parts.collation)).collect()
         };
         if !table.columns.iter().any(has_added_default) {
             return lines(parts);
@@ -131,9 +131,9 @@ impl Line {
         pairs.map(join).collect()
     }
 
-    fn of_column(column: &ColumnText<'_>, table_default: Collator) -> Line {
+    fn of_column(column: &ColumnText<'_>, table_default: Collation) -> Line {
         let ColumnText { def, names_collation, text, .. } = column;
-        let has_renamed = *names_collation && [def.collator, table_default].into_iter().any(may_be_renamed);
+        let has_renamed = *names_collation && [def.collation, table_default].into_iter().any(may_be_renamed);
         let rewriting = match def.declared_type {
             _ if def.expression().is_some() => Rewriting::OnAny,
             DeclaredType::Vector(_) => Rewriting::OnAny,

@@ -2,7 +2,7 @@
 
 use super::{DeclaredType, GeometryType, legacy::ColumnRemainder};
 use crate::{
-    collation::{Collator, Repertoire},
+    collation::{Collation, Repertoire},
     result::ResultCode,
     schema::ColumnType,
     search::vector,
@@ -28,7 +28,7 @@ pub struct ColumnDef {
     /// Its type in SQL.
     pub declared_type: DeclaredType,
     /// How its values compare, if they are text.
-    pub collator: Collator,
+    pub collation: Collation,
     /// Whether it may be NULL.
     pub nullable: bool,
     /// Its literal default.
@@ -68,7 +68,7 @@ impl ColumnDef {
             name: name.into(),
             column_type,
             declared_type: DeclaredType::Native,
-            collator: Collator::BINARY,
+            collation: Collation::Binary,
             nullable: false,
             default: None,
             default_expression: None,
@@ -142,7 +142,7 @@ impl ColumnDef {
     pub fn key_bytes(&self, prefix: Option<u32>) -> usize {
         match (self.column_type, prefix) {
             (ColumnType::Text { max_chars }, _) => {
-                usize::from(self.collator.repertoire().char_bytes()) * prefix.unwrap_or(max_chars) as usize
+                usize::from(self.collation.repertoire().char_bytes()) * prefix.unwrap_or(max_chars) as usize
             }
             (ColumnType::Binary { .. }, Some(bytes)) => bytes as usize,
             (whole, _) => whole.index_bytes_max(),
@@ -152,7 +152,7 @@ impl ColumnDef {
     /// Whether equal values of the two columns are stored alike.
     pub fn is_comparable_to(&self, other: &ColumnDef) -> bool {
         std::mem::discriminant(&self.column_type) == std::mem::discriminant(&other.column_type)
-            && self.collator == other.collator
+            && self.collation == other.collation
     }
 
     /// The value as the column holds it.
@@ -166,7 +166,7 @@ impl ColumnDef {
             return Err(ResultCode::NullValue);
         }
         if let ValueRef::Text(text) = &value
-            && self.collator.base().first_unsupported(text.as_bytes()).is_some()
+            && self.collation.first_unsupported(text.as_bytes()).is_some()
         {
             return Err(ResultCode::WrongType);
         }
@@ -179,7 +179,7 @@ impl ColumnDef {
     /// Like [`ColumnDef::fit`], for a key that is looked for. Text may be too long for the column, and still equal a shorter one.
     pub(crate) fn fit_key<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
         match value {
-            ValueRef::Text(_) if !self.collator.is_binary() => Ok(value),
+            ValueRef::Text(_) if !self.collation.is_binary() => Ok(value),
             value => self.fit(value),
         }
     }
@@ -195,7 +195,7 @@ impl ColumnDef {
         if let Some(dimensions) = self.vector_dimensions() {
             return format!("{dimensions} finite 32-bit floats, little-endian");
         }
-        let repertoire = match self.collator.repertoire() {
+        let repertoire = match self.collation.repertoire() {
             Repertoire::Ascii => " in ASCII",
             Repertoire::Latin1 => " in Windows-1252 (latin1)",
             Repertoire::Mb3 => " up to U+FFFF (utf8mb3)",

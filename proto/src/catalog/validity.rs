@@ -181,7 +181,7 @@ fn check_column(column: &ColumnDef) -> Result<(), String> {
             Err(code) => return Err(format!("the default {default:?}: {code}")),
         }
     }
-    if !column.collator.is_binary() && column.column_type.family() != Family::Text {
+    if !column.collation.is_binary() && column.column_type.family() != Family::Text {
         return Err(format!("a collation applies only to text, not to {:?}", column.column_type));
     }
     if column.since > 1 && column.initial_value().is_null() && !column.nullable {

@@ -81,12 +81,16 @@ fn put_level(text: &str, level: u8, out: &mut Vec<u8>) {
     out.push(LAST_RUN + run);
 }
 
-pub(super) fn put_sort_key(text: &str, strength: Strength, out: &mut Vec<u8>) {
+pub(super) fn put_primary_codes(text: &str, out: &mut Vec<u8>) {
     if text.is_ascii() {
         put_ascii(text, out);
     } else {
         text.chars().for_each(|char| put_primary(char, out));
     }
+}
+
+pub(super) fn put_sort_key(text: &str, strength: Strength, out: &mut Vec<u8>) {
+    put_primary_codes(text, out);
     out.push(SEPARATOR);
     (0..strength as u8).for_each(|level| put_level(text, level, out));
 }
@@ -152,7 +156,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        collation::Collator,
+        collation::Collation,
         limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX},
     };
 
@@ -177,19 +181,19 @@ mod tests {
         #[test]
         fn any_bytes_can_be_shown(primary: Vec<u8>, further: Vec<u8>) {
             let key = [primary, vec![SEPARATOR], further].concat();
-            prop_assert!(Collator::AS_CS.text_of_key(&key).chars().count() <= key.len());
+            prop_assert!(Collation::AsCs.text_of_key(&key).chars().count() <= key.len());
         }
     }
 
     #[test]
     fn a_key_is_shown_with_its_accents_and_case() {
-        let shown = |collator: Collator| collator.text_of_key(&collator.sort_key("Việt 7, Ёж"));
-        assert_eq!([Collator::AS_CS, Collator::AS_CI].map(shown), ["Việt 7, Ёж", "việt 7, ёж"]);
+        let shown = |collation: Collation| collation.text_of_key(&collation.sort_key("Việt 7, Ёж"));
+        assert_eq!([Collation::AsCs, Collation::AsCi].map(shown), ["Việt 7, Ёж", "việt 7, ёж"]);
     }
 
     #[test]
     fn the_key_of_every_character_fits_an_index_entry() {
-        let longest = ('\0'..'\u{20000}').map(|char| Collator::AS_CS.sort_key(&char.to_string()).len()).max();
+        let longest = ('\0'..'\u{20000}').map(|char| Collation::AsCs.sort_key(&char.to_string()).len()).max();
         // The separator is escaped.
         assert!(
             (longest.unwrap() + 1) * (KEY_BYTES_MAX / 4) <= ENTRY_BYTES_MAX - 2 * KEY_BYTES_MAX,

@@ -164,9 +164,9 @@ v3_enums! {
     };
     // Release 0.1.0 has only the first three. Development builds stored the next three before there was a version 4.
     Collation {
-        0 Binary, 1 AiCi, 2 GeneralCi, 3 PaddedBinary, 4 Mb3Binary, 5 Mb3GeneralCi,
+        0 Binary, 1 ContractingAiCi, 2 GeneralCi, 3 PaddedBinary, 4 Mb3Binary, 5 Mb3GeneralCi,
         6 UnicodeCi, 7 Unicode520Ci, 8 Mb3UnicodeCi, 9 Mb3Unicode520Ci, 10 Latin1SwedishCi, 11 Latin1GeneralCi,
-        12 Latin1Binary, 13 AsciiGeneralCi, 14 AsciiBinary, 15 Latin1GeneralCs
+        12 Latin1Binary, 13 AsciiGeneralCi, 14 AsciiBinary, 15 Latin1GeneralCs, 16 AsCi, 17 AsCs, 18 AiCi
     };
     IndexState { 0 Announced, 1 DeleteOnly, 2 Building { since }, 3 Public, 4 Withdrawn, 5 Leaving };
     CheckState { 0 NotEnforced, 1 Adding, 2 Enabling, 3 Enforced };

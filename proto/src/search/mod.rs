@@ -121,12 +121,12 @@ impl SearchIndex {
             Method::Words(parser) => {
                 let is_alike = |at: &u16| {
                     matches!(column(at).column_type, ColumnType::Text { .. })
-                        && column(at).collator == first.collator
+                        && column(at).collation == first.collation
                 };
                 if !columns.iter().all(is_alike) {
                     return Err("a full-text index needs text columns with one collation");
                 }
-                Terms::Words(Tokenizer { parser, collation: first.collator })
+                Terms::Words(Tokenizer { parser, collation: first.collation })
             }
             Method::Array => {
                 columns.retain(|at| column(at).declared_type == ELEMENTS_TYPE);

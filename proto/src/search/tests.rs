@@ -1,8 +1,8 @@
 use super::*;
-use crate::collation::Collator;
+use crate::collation::Collation;
 
 fn indexed(parser: Parser, text: &str) -> Vec<String> {
-    let (tokenizer, mut tokens) = (Tokenizer { parser, collation: Collator::AI_CI }, Vec::new());
+    let (tokenizer, mut tokens) = (Tokenizer { parser, collation: Collation::AiCi }, Vec::new());
     tokenizer
         .each_token(text, |token| tokens.extend(tokenizer.is_indexed(&token).then(|| token.text.to_owned())));
     tokens
@@ -24,7 +24,7 @@ fn text_is_split_as_by_innodb() {
 
 #[test]
 fn the_key_of_a_prefix_is_a_prefix_in_every_collation() {
-    for collation in Collator::ALL {
+    for collation in Collation::ALL {
         let tokenizer = Tokenizer { parser: Parser::Default, collation };
         assert!(tokenizer.key("apple").starts_with(&tokenizer.key("app")), "{collation:?}");
         assert!(!tokenizer.key("apple").starts_with(&tokenizer.key("apq")), "{collation:?}");

@@ -5,7 +5,7 @@
 use std::{ops::RangeInclusive, sync::LazyLock};
 
 use super::word_chars::is_word_char;
-use crate::collation::Collator;
+use crate::collation::Collation;
 
 /// The lengths of indexed words, in characters.
 pub const WORD_CHARS: RangeInclusive<usize> = 3..=84;
@@ -17,13 +17,13 @@ const STOPWORDS: &str = "a about an are as at be by com de en for from how i in 
 
 /// For each collation, the sorted keys of the stopwords.
 static STOP_KEYS: LazyLock<Vec<Vec<Vec<u8>>>> = LazyLock::new(|| {
-    let keys = |&collation: &Collator| {
+    let keys = |&collation: &Collation| {
         let tokenizer = Tokenizer { parser: Parser::Default, collation };
         let mut keys: Vec<Vec<u8>> = STOPWORDS.split(' ').map(|word| tokenizer.key(word)).collect();
         keys.sort_unstable();
         keys
     };
-    Collator::ALL.iter().map(keys).collect()
+    Collation::ALL.iter().map(keys).collect()
 });
 
 /// A way to split text.
@@ -50,7 +50,7 @@ pub struct Tokenizer {
     /// How it splits text.
     pub parser: Parser,
     /// The collation of its columns.
-    pub collation: Collator,
+    pub collation: Collation,
 }
 
 impl Tokenizer {

@@ -4,7 +4,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     catalog::{IndexDef, IndexMethod, TableDef},
-    collation::Collator,
+    collation::Collation,
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepSource},
     random::Random,
@@ -30,7 +30,7 @@ const PARTITIONS: u16 = 3;
 /// Enough for a search of all words to need several windows.
 const ROWS: u64 = 3000;
 const INDEX: IndexId = IndexId(2);
-const TOKENIZER: Tokenizer = Tokenizer { parser: Parser::Default, collation: Collator::BINARY };
+const TOKENIZER: Tokenizer = Tokenizer { parser: Parser::Default, collation: Collation::Binary };
 /// Frequent words come first. Some are prefixes of others, and some differ only beyond the head of a term.
 const WORDS: [&str; 10] = [
     "www1",
@@ -54,7 +54,7 @@ fn schema(is_indexed: bool) -> Arc<Schema> {
     let text = Column::new("text", ColumnType::Text { max_chars: TEXT_BYTES_MAX as u32 + 1 });
     let columns = vec![
         Column::new("id", ColumnType::U32),
-        text.with_collator(TOKENIZER.collation),
+        text.with_collation(TOKENIZER.collation),
         Column::new("filler", ColumnType::Binary { max_bytes: 900 }),
     ];
     let mut table = TableDef::from_stored(&Table { id: TableId(1), ..Table::new("t", columns, vec![0]) });

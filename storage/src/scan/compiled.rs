@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     filter::{Comparison, Condition, Filter},
     operation::BodyRef,
     row::{Accessor, RowRef},
@@ -34,7 +34,7 @@ struct Test<'a> {
 enum Operand<'a> {
     Signed(i64),
     Unsigned(u64),
-    Text(Cow<'a, str>, Collator),
+    Text(Cow<'a, str>, Collation),
 }
 
 impl<'a> Compiled<'a> {
@@ -60,8 +60,8 @@ impl<'a> Compiled<'a> {
             let order = match operand {
                 Operand::Signed(value) => column.integer(row)?.cmp(value),
                 Operand::Unsigned(value) => (column.integer(row)? as u64).cmp(value),
-                Operand::Text(text, collator) => {
-                    collator.compare(str::from_utf8(column.bytes(row)?).ok()?, text)
+                Operand::Text(text, collation) => {
+                    collation.compare(str::from_utf8(column.bytes(row)?).ok()?, text)
                 }
             };
             if !comparison.holds(order) {
@@ -88,7 +88,7 @@ fn add_tests<'a>(schema: &Schema, filter: Filter<'a>, depth: usize, tests: &mut 
             Condition::Column { column, comparison, value } if tests.len() < TESTS_MAX => {
                 let definition = schema.def().columns.get(usize::from(column))?;
                 let operand = match (definition.column_type, value) {
-                    (Text { .. }, ValueRef::Text(text)) => Operand::Text(text, definition.collator),
+                    (Text { .. }, ValueRef::Text(text)) => Operand::Text(text, definition.collation),
                     (I8 | I16 | I32 | I64 | Date | DateTime | Timestamp, value) => {
                         Operand::Signed(value.as_integer()?.try_into().ok()?)
                     }

@@ -13,7 +13,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     ids::PartitionId,
     key::distribution_hash,
     message::*,
@@ -44,7 +44,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
         kind: AggregateKind::Sum,
         argument: Some(column(2)),
         distinct: false,
-        collation: Collator::BINARY,
+        collation: Collation::Binary,
         concat: None,
     };
     let outputs = [
@@ -71,7 +71,7 @@ fn programs(schema: &Schema) -> [Vec<u8>; 3] {
 
 /// A program with each kind of search.
 fn searches(program: &[u8]) -> [Vec<u8>; 3] {
-    let key = Tokenizer { parser: Parser::Default, collation: Collator::AI_CI }.key("plu");
+    let key = Tokenizer { parser: Parser::Default, collation: Collation::AiCi }.key("plu");
     let term = |is_required| SearchTerm { key: key.clone(), is_prefix: true, is_required, weight: 0.5 };
     [(false, None, false), (true, Some(1.0), false), (false, None, true)].map(
         |(is_required, base_score, counts)| {

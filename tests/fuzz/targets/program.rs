@@ -26,7 +26,7 @@ use twofold_fuzz::{
     fixture::{SCHEMAS, row},
 };
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     evaluate::Expressions,
     format::ClusterVersion,
     row::RowRef,
@@ -135,12 +135,12 @@ fn seeds() -> Vec<Vec<u8>> {
     let values = vec![
         Expr::binary(Binary::Divide, column(2), number("1.50")),
         Expr::Call(Function::Part, vec![text("year"), column(6)]),
-        Expr::Call(Function::Substring, vec![column(1), column(0)]).sort_key_by(Collator::AS_CS),
+        Expr::Call(Function::Substring, vec![column(1), column(0)]).sort_key_by(Collation::AsCs),
         Expr::Convert(Box::new(column(3)), Conversion::Exact),
         Expr::Case(None, vec![(column(5), Expr::Cast(Box::new(column(4)), SqlType::Date))], None),
     ];
     let filter = vec![Expr::any(vec![
-        Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated_by(Some(Collator::AI_CI)),
+        Expr::Like(Box::new(column(1)), Box::new(text("%a_")), Some('!')).collated_by(Some(Collation::AiCi)),
         Expr::In(Box::new(column(2)), vec![number("1"), number("2.5")].into()),
         Expr::Between(Box::new(column(0)), Box::new((number("0"), number("9")))),
     ])];
@@ -165,7 +165,7 @@ fn seeds() -> Vec<Vec<u8>> {
         let concat =
             Concat { order: vec![(column(1), true)], separator: vec![b','], max_bytes: 9, parts: Vec::new() };
         let concat = (kind == AggregateKind::GroupConcat).then(|| Box::new(concat));
-        Aggregate { kind, argument: Some(column(2)), distinct: false, collation: Collator::AI_CI, concat }
+        Aggregate { kind, argument: Some(column(2)), distinct: false, collation: Collation::AiCi, concat }
     };
     let kinds = ["count", "avg", "min", "bit_xor", "var_samp", "group_concat"];
     let aggregates = kinds.into_iter().filter_map(AggregateKind::from_name).map(aggregate).collect();
@@ -175,7 +175,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let outputs = [
         Output::Rows(values.clone()),
         Output::Top { values, order: vec![SortKey { column: 2, descending: true }], count: 1 },
-        Output::Groups(Grouping { keys: vec![(column(1), Fold::Text(Collator::AI_CI))], aggregates }),
+        Output::Groups(Grouping { keys: vec![(column(1), Fold::Text(Collation::AiCi))], aggregates }),
     ];
     seeds.push(encoded(|out| put_batch(&batch, out)));
     for (output, joins) in outputs.iter().flat_map(|output| [(output, &joins[..0]), (output, &joins[..])]) {

@@ -13,7 +13,7 @@ use twofold_expr::{
 };
 use twofold_fuzz::fixture::{SCHEMAS, row};
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     evaluate::{CurrentRow, evaluate},
     ids::{TableId, Version},
     metadata_lock::Binding,
@@ -83,7 +83,7 @@ fn seeds() -> Vec<Vec<u8>> {
         }))
     };
     let procedure =
-        |instructions| Procedure { variables: types.map(|of| (of, Collator::AI_CI)).into(), instructions };
+        |instructions| Procedure { variables: types.map(|of| (of, Collation::AiCi)).into(), instructions };
     let outer = procedure(vec![
         statement(OperationKind::Read, vec![(2, name.clone()), (3, amount.clone())]),
         Instruction::Call {

@@ -11,7 +11,7 @@ use twofold_expr::{
 };
 use twofold_fuzz::{SEPARATOR, chunks, encoded};
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     search::{
         Search, SearchTerm,
         centroids::Centroids,
@@ -41,7 +41,7 @@ fn run(input: &[u8]) {
     let [first, second] = [(); 2].map(|()| parts.next().unwrap_or_default());
     let (text, choice) = (String::from_utf8_lossy(first), usize::from(flags >> 2));
     let parser = if flags & NGRAM == 0 { Parser::Default } else { Parser::Ngram };
-    let tokenizer = Tokenizer { parser, collation: Collator::ALL[choice % Collator::ALL.len()] };
+    let tokenizer = Tokenizer { parser, collation: Collation::ALL[choice % Collation::ALL.len()] };
     check_text(
         Syntax { tokenizer, is_boolean: flags & BOOLEAN != 0 },
         &text,

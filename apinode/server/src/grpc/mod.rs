@@ -48,6 +48,7 @@ use twofold_grpc::{
     v1::{self as pb, twofold_server},
 };
 use twofold_proto::{
+    constraint::split_name,
     disk_table::Storage,
     error::{Error, ErrorCode},
     failure::{Failure, TransactionToken},
@@ -274,7 +275,12 @@ impl Twofold {
     ) -> Reply<pb::CreateTableResponse> {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
-        let table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
+        let mut table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
+        let (tables, version) = (self.handle.tables().newest(), self.handle.cluster_version());
+        for column in &mut table.columns {
+            column.collation =
+                tables.contracting.collation_in(version, Some(split_name(&table.name).0), column.collation);
+        }
         let identity = identity(&known)?;
         let permission = require(&identity, &table.name, Privilege::Create);
         let allowed = request.if_not_exists.then_some(ErrorCode::TableExists);

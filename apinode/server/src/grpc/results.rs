@@ -3,11 +3,11 @@
 use prost::bytes::Bytes;
 use twofold_client_driver::assemble::{self, Shape};
 use twofold_cluster_client::request::Results;
-use twofold_expr::collator;
+use twofold_expr::collation;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, TableDef},
-    collation::Collator,
+    collation::Collation,
     error::{Error, ErrorCode},
     failure::Failure,
     operation::OperationKind,
@@ -102,14 +102,15 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
         let column_type = convert::column_type(given).map_err(|error| bad(error.text))?;
         let mut column = ColumnDef { nullable: given.nullable, ..ColumnDef::new(&given.name, column_type) };
         if !given.collation.is_empty() {
-            let collator = collator::by_name(&given.collation).map_err(|_| {
-                let mut known = Collator::ALL;
-                known.sort_by_key(|known| *known != collator::DEFAULT);
-                let known = known.map(collator::name).join(", ");
+            let collation = collation::by_name(&given.collation).map_err(|_| {
+                let mut known: Vec<Collation> =
+                    Collation::ALL.into_iter().filter(|known| *known == known.as_named()).collect();
+                known.sort_by_key(|known| *known != collation::DEFAULT);
+                let known = known.into_iter().map(collation::name).collect::<Vec<_>>().join(", ");
                 let (name, said) = (&given.name, &given.collation);
                 bad(format!("column `{name}`: unknown collation {said}; supported collations: {known}"))
             })?;
-            column.collator = collator;
+            column.collation = collation;
         }
         if let Some(default) = &given.default_value {
             let value = convert::value(default)?.into_owned();
@@ -173,9 +174,9 @@ fn column(column: &ColumnDef) -> pb::ColumnDefinition {
         max_length,
         nullable: column.nullable,
         default_value: column.default.as_ref().map(value),
-        collation: match column.collator {
-            Collator::BINARY => String::new(),
-            other => collator::name(other).into(),
+        collation: match column.collation {
+            Collation::Binary => String::new(),
+            other => collation::name(other).into(),
         },
         sql_type: column.declared_type.to_string(),
     }

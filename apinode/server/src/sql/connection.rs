@@ -512,10 +512,10 @@ impl Connection {
             }
             Command::ResetConnection => {
                 let database = self.runner.session.database.take();
-                let collation = self.runner.session.database_collator();
+                let collation = self.runner.session.database_collation;
                 self.begin_anew().await;
                 self.runner.session.database = database;
-                self.runner.session.set_database_collator(collation);
+                self.runner.session.database_collation = collation;
                 self.runner.session.charsets = self.encoding.into();
                 self.put_ok();
             }

@@ -8,7 +8,6 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collator,
     constraint::Check,
     error::{Error, ErrorCode},
     ids::TableId,
@@ -37,8 +36,6 @@ pub struct Extras {
     pub(crate) has_variable_hints: bool,
     /// Whether SHOW STATUS has GLOBAL.
     pub(crate) shows_global: bool,
-    /// The collation of CREATE DATABASE or ALTER DATABASE, of which the statement has the base.
-    pub(crate) database_collator: Collator,
     pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.

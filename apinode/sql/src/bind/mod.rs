@@ -27,7 +27,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collator, schema::Schema};
+use twofold_proto::{collation::Collation, schema::Schema};
 
 pub use self::commands::implicit_commit::ImplicitCommit;
 pub(crate) use self::definitions::alter_method::keeps_meaning;
@@ -35,7 +35,7 @@ pub use self::definitions::{
     alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, table_text::create_statement,
 };
 pub(crate) use self::definitions::{
-    charset::inherit_collator,
+    charset::inherit_collation,
     column_def::check_values,
     describe::{default_collation_name, described_columns, escaped_expression, search_kind, shown_comment},
 };
@@ -101,7 +101,7 @@ pub struct Binder<'a> {
     /// The number of calls of RAND and other volatile functions so far.
     volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
-    variable_types: RefCell<BTreeMap<String, (SqlType, Collator)>>,
+    variable_types: RefCell<BTreeMap<String, (SqlType, Collation)>>,
     variable_copies: expressions::variable_copies::Counter,
     expansion: queries::expansion::Expansion,
     views: Option<&'a Views<'a>>,

@@ -49,7 +49,7 @@ fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
     let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
     let mut table = TableDef::from_stored(&table);
-    settle_default(&mut table, twofold_expr::collator::DEFAULT);
+    settle_default(&mut table, twofold_expr::collation::DEFAULT);
     let mut table = table.to_stored();
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);

@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::{collation::Collation, format::ClusterVersion};
 
 use super::{
     BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Pending, Sink,
@@ -49,8 +49,8 @@ pub(super) async fn open<'e>(
             && matches!(input.node, Node::Union { .. });
     let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
     let unordered = Demand { keys, rows: takes_first.then_some(1), visible, pushes, sorting: None };
-    let deciding =
-        seek::deciding_rows(input, (&grouping.keys, &grouping.aggregates), &unordered, env).await?;
+    let aggregates = &grouping.aggregates[..grouping.unranked()];
+    let deciding = seek::deciding_rows(input, (&grouping.keys, aggregates), &unordered, env).await?;
     if deciding.is_none()
         && !grouping.keys.is_empty()
         && let Some(runs) = Runs::of(input)
@@ -73,10 +73,14 @@ pub(super) async fn open<'e>(
         pipeline.rows = None;
         let mut partial = grouping.clone();
         partial.keys.iter_mut().for_each(|(key, _)| *key = pipeline.inline(key, &env.context));
-        // Workers do not rank rows, so they return each spelling as a group.
-        for (_, fold) in partial.keys.iter_mut().filter(|_| aggregation.role == AggregationRole::Ranked) {
-            if let Fold::Text(collator) = fold {
-                *collator = Collator::BINARY;
+        // Workers of version 24 cannot rank rows. They return each spelling as a group, with the least value of each part of its ranks.
+        let unranked = partial.unranked();
+        if unranked < partial.aggregates.len() && pipeline.version < ClusterVersion::V25 {
+            partial.aggregates[unranked..].iter_mut().for_each(|rank| rank.kind = AggregateKind::Min);
+            for (_, fold) in &mut partial.keys {
+                if let Fold::Text(collation) = fold {
+                    *collation = Collation::Binary;
+                }
             }
         }
         for aggregate in &mut partial.aggregates {
@@ -169,15 +173,6 @@ fn deduplicators<'k>(keys: &'k DistinctKeys, env: &Env<'_>) -> Vec<(usize, Dedup
     keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect()
 }
 
-fn new_groups(aggregation: &Aggregation) -> GroupTable<&Grouping> {
-    let grouping = &aggregation.grouping;
-    if aggregation.role == AggregationRole::Ranked {
-        GroupTable::ranked(grouping)
-    } else {
-        GroupTable::new(grouping)
-    }
-}
-
 struct Aggregator<'g> {
     aggregation: &'g Aggregation,
     groups: GroupTable<&'g Grouping>,
@@ -190,7 +185,7 @@ impl<'g> Aggregator<'g> {
     fn new(env: &Env<'_>, aggregation: &'g Aggregation, level: u32) -> Aggregator<'g> {
         Aggregator {
             aggregation,
-            groups: new_groups(aggregation),
+            groups: GroupTable::new(&aggregation.grouping),
             memory: env.context.keep(),
             spilled: None,
             level,
@@ -266,7 +261,7 @@ impl<'g> Aggregator<'g> {
         let grouping @ Grouping { keys, .. } = &self.aggregation.grouping;
         let spilled =
             self.spilled.get_or_insert_with(|| Partitions::new(env, grouping.partial_width(), self.level));
-        let mut groups = std::mem::replace(&mut self.groups, new_groups(self.aggregation));
+        let mut groups = std::mem::replace(&mut self.groups, GroupTable::new(grouping));
         let (count, mut key) = (groups.len(), Vec::<Datum>::new());
         for start in (0..count).step_by(BATCH_ROWS) {
             let mut partials = groups.take_partial(start..count.min(start + BATCH_ROWS));

@@ -41,7 +41,7 @@ pub(super) async fn answer<'e>(
         return Ok(Some(GivenValue::Value(value(&subquery.plan, subquery.answer, env).await?)));
     }
 
-    let (mut set, mut gave_up) = (Set::with_collator(env.context.keep(), subquery.collation), false);
+    let (mut set, mut gave_up) = (Set::with_collation(env.context.keep(), subquery.collation), false);
     let flow = super::open(&subquery.plan, env, Demand::default())
         .await?
         .each(env, async |_, mut batch| {

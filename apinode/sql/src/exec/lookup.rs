@@ -11,12 +11,12 @@ use twofold_expr::{
     program::tree::KeyFilter,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{Env, read::Path};
 use crate::{
     plan::{
-        access_path::has_collator,
+        access_path::has_collation,
         estimate,
         lookup::{Lookup, Places},
         operators::{ColumnId, Scan},
@@ -37,7 +37,7 @@ pub(super) struct KeySet {
 #[derive(Clone, Copy)]
 pub(super) struct KeyPart {
     pub id: ColumnId,
-    pub collation: Collator,
+    pub collation: Collation,
     /// The column of [`KeySet::values`].
     pub position: usize,
 }
@@ -106,7 +106,7 @@ pub(super) fn choose(
     let mut best: Option<(f64, usize, Lookup)> = None;
     for (position, set) in sets.iter().enumerate() {
         let indexable =
-            set.parts_of(scan).filter(|(column, part)| has_collator(&scan.table, *column, part.collation));
+            set.parts_of(scan).filter(|(column, part)| has_collation(&scan.table, *column, part.collation));
         let columns: Vec<usize> = indexable.map(|(column, _)| column).collect();
         let Some(lookup) = Lookup::for_scan(scan, &columns, &env.context)? else { continue };
         let cost = estimate::lookups(scan, &lookup, set.count, batched);
@@ -121,7 +121,7 @@ pub(super) fn choose(
     let set = &sets[position];
     let mut positions = vec![0; scan.table.columns.len()];
     for (column, part) in
-        set.parts_of(scan).filter(|(column, part)| has_collator(&scan.table, *column, part.collation))
+        set.parts_of(scan).filter(|(column, part)| has_collation(&scan.table, *column, part.collation))
     {
         positions[column] = part.position;
     }

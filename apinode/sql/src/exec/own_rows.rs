@@ -8,7 +8,7 @@ use twofold_expr::{
     error::SqlError,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     Demand, Env,
@@ -25,7 +25,7 @@ const ROWS_MAX: usize = 1024;
 struct OrderColumn {
     /// Its position in the scan's rows.
     position: usize,
-    collation: Collator,
+    collation: Collation,
     descending: bool,
 }
 
@@ -52,7 +52,7 @@ impl OwnRows {
         }
         let column = |&(column, descending): &(usize, bool)| {
             let position = scan.read.binary_search(&(column as u16)).ok()?;
-            Some(OrderColumn { position, collation: schema.column(column).collator, descending })
+            Some(OrderColumn { position, collation: schema.column(column).collation, descending })
         };
         let order = scan.wish.order.iter().map(column).collect::<Option<_>>()?;
         Some(OwnRows::new(order, None, env))
@@ -71,7 +71,7 @@ impl OwnRows {
             Path::Table => (key_index(schema)?, false),
             Path::Keys(_) | Path::Unique(_) => return None,
         };
-        let entry = OrderColumn { position: scan.read.len(), collation: Collator::BINARY, descending };
+        let entry = OrderColumn { position: scan.read.len(), collation: Collation::Binary, descending };
         Some(OwnRows::new(vec![entry], Some(index), env))
     }
 

@@ -156,7 +156,7 @@ impl<'e> Pipeline<'e> {
         let is_scan = matches!(self.source, QuerySource::Table);
         let key = |at: &u16| {
             let value = &self.values[own.iter().position(|own| *own == usize::from(*at))?];
-            Some(value.clone().sort_key_by(table.schema.column(*at).collator))
+            Some(value.clone().sort_key_by(table.schema.column(*at).collation))
         };
         let index = index_led_by(table, &own).filter(|_| is_scan).unwrap_or_default();
         let keys: Vec<Expr> = index.iter().filter_map(key).collect();

@@ -39,7 +39,7 @@ impl Runs {
     pub fn of(plan: &Plan) -> Option<Runs> {
         let scan = leading_scan(plan).filter(|scan| !scan.wish.order.is_empty() && !scan.wish.first)?;
         let place = |&(column, _): &(usize, bool)| {
-            let folding = Fold::of(scan.table.sql_type(column), scan.table.schema.column(column).collator);
+            let folding = Fold::of(scan.table.sql_type(column), scan.table.schema.column(column).collation);
             Some((plan.columns.iter().position(|id| *id == scan.first + column)?, folding))
         };
         Some(Runs {

@@ -278,7 +278,7 @@ fn limited_order(scan: &Scan, demand: &Demand) -> Option<(Vec<Order>, u64)> {
     let as_read = |&(column, descending): &(usize, bool)| {
         let value =
             Expr::Column(scan.read.binary_search(&(column as u16)).ok()?, scan.table.sql_type(column));
-        Some(Order { expr: value.sort_key_by(scan.table.schema.column(column).collator), descending })
+        Some(Order { expr: value.sort_key_by(scan.table.schema.column(column).collation), descending })
     };
     Some((
         scan.wish.order.iter().map(as_read).collect::<Option<_>>()?,
@@ -473,7 +473,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         };
         for column in order {
             let (own, collation) =
-                ((column as u16, table.sql_type(column)), table.schema.column(column).collator);
+                ((column as u16, table.sql_type(column)), table.schema.column(column).collation);
             let position = columns.iter().position(|known| *known == own).unwrap_or_else(|| {
                 columns.push(own);
                 columns.len() - 1

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     plan::{
         Access, Pushed, Wish,
-        access_path::{Choice, choose, has_collator},
+        access_path::{Choice, choose, has_collation},
         estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, matching_rows},
         filter::push_down,
         index_choice::{WORKER_SKIP, skipped_index, workers_skip},
@@ -141,7 +141,7 @@ pub(super) async fn deciding_rows<'e>(
     let Node::Scan(scan) = &input.node else { return Ok(None) };
     let own = |expr: &Expr, collation| {
         let own = scan.column(input.columns[column(expr)?])?;
-        has_collator(&scan.table, own, collation).then_some(own)
+        has_collation(&scan.table, own, collation).then_some(own)
     };
     let key = |(key, fold): &(Expr, Fold)| match (key, *fold) {
         (key, Fold::None) => own(key, Default::default()),
@@ -310,7 +310,7 @@ impl<'e> Seek<'e> {
         let Source::Remote(mut pipeline) = opened.source else { return Ok(None) };
         let columns: Vec<u16> = scan.output.iter().map(|at| scan.read[*at]).collect();
         let folding =
-            |column: &u16| Fold::of(scan.table.sql_type((*column).into()), schema.column(*column).collator);
+            |column: &u16| Fold::of(scan.table.sql_type((*column).into()), schema.column(*column).collation);
         let foldings: Vec<Fold> = columns.iter().map(folding).collect();
         let keys =
             pipeline.values.iter().zip(&foldings).map(|(value, fold)| (value.clone(), *fold)).collect();

@@ -13,7 +13,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::{Collator, bytes_prefix},
+    collation::{Collation, bytes_prefix},
     error::Error,
     value::{RawValue, ValueRef},
 };
@@ -67,7 +67,7 @@ enum Stage {
 struct Key {
     /// The position in [`ShortRange::columns`].
     at: usize,
-    collator: Collator,
+    collation: Collation,
     descending: bool,
 }
 
@@ -124,8 +124,8 @@ fn add_stages(
         Node::Distinct { input, keys } => {
             let columns = add_stages(input, source, context, stages)?;
             let key = |(key, fold): &(Expr, Fold)| match (key, *fold) {
-                (expr, Fold::None) => Key::of((expr, Collator::BINARY), false, &columns),
-                (expr, Fold::Text(collator)) => Key::of((expr, collator), false, &columns),
+                (expr, Fold::None) => Key::of((expr, Collation::Binary), false, &columns),
+                (expr, Fold::Text(collation)) => Key::of((expr, collation), false, &columns),
                 (_, Fold::Json) => None,
             };
             stages.push(Stage::Distinct(keys.iter().map(key).collect::<Option<_>>()?));
@@ -150,23 +150,23 @@ fn add_stages(
 }
 
 impl Key {
-    fn of((expr, collator): (&Expr, Collator), descending: bool, columns: &[usize]) -> Option<Key> {
-        Some(Key { at: columns[column(expr)?], collator, descending })
+    fn of((expr, collation): (&Expr, Collation), descending: bool, columns: &[usize]) -> Option<Key> {
+        Some(Key { at: columns[column(expr)?], collation, descending })
     }
 
-    fn value(&self) -> (usize, Collator) {
-        (self.at, self.collator)
+    fn value(&self) -> (usize, Collation) {
+        (self.at, self.collation)
     }
 
     /// A number that orders the values of the key's column, unless it is the same for both.
     #[inline]
     fn prefix(&self, value: RawValue<'_>, scratch: &mut Vec<u8>) -> Result<u64, Error> {
         let ascending = match value {
-            RawValue::Text(text) if let Some(prefix) = self.collator.quick_prefix(text) => prefix,
+            RawValue::Text(text) if let Some(prefix) = self.collation.quick_prefix(text) => prefix,
             other => match other.validate()? {
                 ValueRef::Int(value) => value as u64 ^ 1 << 63,
                 ValueRef::UInt(value) => value,
-                ValueRef::Text(text) => self.collator.sort_key_prefix(&text, scratch),
+                ValueRef::Text(text) => self.collation.sort_key_prefix(&text, scratch),
                 // A long DECIMAL is stored as bytes that have its order.
                 ValueRef::Binary(bytes) => bytes_prefix(&bytes),
                 ValueRef::Null | ValueRef::Bool(_) | ValueRef::Float(_) => 0,
@@ -226,7 +226,7 @@ fn sort(
         let mut whole = Batch::with_capacity(keys.len(), run.len());
         for (_, place) in run {
             whole.try_push(keys.iter().map(|key| match rows.value(chosen[*place], key.at).validate()? {
-                ValueRef::Text(text) => Ok(Datum::Binary(key.collator.sort_key(&text))),
+                ValueRef::Text(text) => Ok(Datum::Binary(key.collation.sort_key(&text))),
                 _ => rows.datum(chosen[*place], key.at),
             }))?;
         }

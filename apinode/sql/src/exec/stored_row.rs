@@ -1,7 +1,10 @@
 //! Rows that stay in the bytes of their reply until they are encoded for the client.
 
 use twofold_cluster_client::request::Results;
-use twofold_expr::{charset::Charset, value::Datum};
+use twofold_expr::{
+    charset::Charset,
+    value::{Datum, is_stored_invalid_member},
+};
 use twofold_proto::{
     error::Error,
     result::{ResultRef, ReturnedRow},
@@ -83,7 +86,7 @@ impl<'r> StoredRows<'r> {
     /// Likewise, into the buffer that `datum` has from an earlier row.
     pub fn assign(&self, datum: &mut Datum, row: usize, at: usize) -> Result<(), Error> {
         match (&mut *datum, self.value(row, at).validate()?) {
-            (Datum::Text(buffer), ValueRef::Text(text)) => {
+            (Datum::Text(buffer), ValueRef::Text(text)) if !is_stored_invalid_member(text.as_bytes()) => {
                 buffer.clear();
                 buffer.push_str(&text);
             }
@@ -133,7 +136,7 @@ impl StoredRow<'_> {
         let nulls = is_binary.then(|| begin_binary_row(out, columns.len()));
         for (index, &at) in self.output.iter().enumerate() {
             match self.values[at] {
-                RawValue::Text(text) => out.put_string(text),
+                RawValue::Text(text) if !is_stored_invalid_member(text) => out.put_string(text),
                 _ => self.encode_converted(out, (index, &columns[index]), at, nulls),
             }
         }

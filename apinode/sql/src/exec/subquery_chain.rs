@@ -68,7 +68,7 @@ fn multiplies_rows(join: &Join) -> bool {
         (JoinKind::Left, Node::Aggregate(groups)) => {
             !groups.grouping.keys.iter().zip(&groups.ids).all(|(key, id)| {
                 let (value, fold) = (&key.0, key.1);
-                let has_same_fold = |collator| Fold::of(value.bound_type(), collator) == fold;
+                let has_same_fold = |collation| Fold::of(value.bound_type(), collation) == fold;
                 join.keys.iter().any(|own| own.ids[1] == Some(*id) && has_same_fold(own.collation))
             })
         }

@@ -2,7 +2,7 @@
 
 use std::{iter, sync::Arc};
 
-use twofold_expr::{collator, declared::type_text, sql_mode::SqlMode, types::SqlType, value::Datum};
+use twofold_expr::{collation, declared::type_text, sql_mode::SqlMode, types::SqlType, value::Datum};
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     stored_program::{ProgramKind, StoredProgram},
@@ -51,10 +51,10 @@ pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
 pub(crate) fn returned_type(column: &ColumnDef) -> String {
     let (mut text, sql_type) = (type_text(column), SqlType::of(column));
     if sql_type.is_text() && sql_type != SqlType::Json {
-        let charset = collator::charset(column.collator);
+        let charset = collation::charset(column.collation);
         text += &format!(" CHARSET {}", charset.name);
-        if column.collator != charset.default.into() {
-            text += &format!(" COLLATE {}", collator::name(column.collator));
+        if column.collation.as_named() != charset.default {
+            text += &format!(" COLLATE {}", collation::name(column.collation));
         }
     }
     text

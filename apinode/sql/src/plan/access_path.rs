@@ -10,7 +10,7 @@ use twofold_expr::{
     value::{Datum, number_prefix},
 };
 use twofold_proto::{
-    collation::Collator, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
+    collation::Collation, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
     value::ValueRef,
 };
 
@@ -130,7 +130,7 @@ pub fn as_own<'e>(table: &BoundTable, expr: &'e Expr) -> &'e Expr {
     let mut is_own = true;
     // Behind the table's columns are answers of subqueries.
     let columns = table.columns.len();
-    inner.each_column(&mut |column| is_own &= column >= columns || has_collator(table, column, collation));
+    inner.each_column(&mut |column| is_own &= column >= columns || has_collation(table, column, collation));
     if is_own { inner } else { expr }
 }
 
@@ -235,9 +235,9 @@ fn values_of_each(
 }
 
 /// Whether a column has this collation, or is not text.
-pub(crate) fn has_collator(table: &BoundTable, column: usize, collation: Collator) -> bool {
+pub(crate) fn has_collation(table: &BoundTable, column: usize, collation: Collation) -> bool {
     let column = table.schema.column(column);
-    column.collator == collation || !matches!(column.column_type, ColumnType::Text { .. })
+    column.collation == collation || !matches!(column.column_type, ColumnType::Text { .. })
 }
 
 /// The values that a column has to have; `None` if it may have any.
@@ -291,7 +291,7 @@ pub(super) fn values_of(
             Expr::Among(quantified, _) if is_column(&quantified.of) => match context.given_set(part) {
                 Some(set)
                     if set.values().len() <= KEYS_MAX
-                        && has_collator(table, column, quantified.collation) =>
+                        && has_collation(table, column, quantified.collation) =>
                 {
                     set.values().to_vec()
                 }

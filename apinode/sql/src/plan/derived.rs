@@ -8,7 +8,7 @@ use twofold_expr::{
     key::Fold,
     types::SqlType,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
@@ -52,7 +52,7 @@ impl Lowering<'_> {
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
         let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
-        let collations = types.iter().zip((0..).map(|at| made.derivation(at).collator(self.literals.into())));
+        let collations = types.iter().zip((0..).map(|at| made.derivation(at).collation(self.literals)));
         let foldings = collations.map(|(sql_type, collation)| Fold::of(*sql_type, collation)).collect();
         let signature = Signature { types, foldings };
         let mut leaf = |node: Node| {
@@ -173,7 +173,7 @@ impl Lowering<'_> {
             kind: AggregateKind::Count,
             argument: Some(Expr::Column(mark, SqlType::BIGINT)),
             distinct: false,
-            collation: Collator::BINARY,
+            collation: Collation::Binary,
             concat: None,
         };
         let Lowered { plan, sequence, .. } = self.ordered(plan, Vec::new(), purpose)?;

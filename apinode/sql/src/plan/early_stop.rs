@@ -4,7 +4,7 @@
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
 use twofold_expr::{aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Fold};
-use twofold_proto::{collation::Collator, operation::LockMode};
+use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     operators::{Aggregation, ColumnId, Node, Plan, Scan},
@@ -18,7 +18,7 @@ use crate::rewrite::conditions::column;
 const SHARE_MAX: f64 = 1.0 / 8.0;
 
 /// A column of an order, with its collation and whether it is descending.
-pub(super) type OrderKey = (ColumnId, Collator, bool);
+pub(super) type OrderKey = (ColumnId, Collation, bool);
 
 /// The scan that supplies a column.
 fn scan_of(plan: &Plan, id: ColumnId) -> Option<&Scan> {
@@ -50,7 +50,7 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
         let Some(id) = column(stored(argument)) else { continue };
         let is_grouped = |scan: &Scan| {
             let schema = &scan.table.schema;
-            let is_key = |at: &u16| is_key(keys, scan.first + usize::from(*at), schema.column(*at).collator);
+            let is_key = |at: &u16| is_key(keys, scan.first + usize::from(*at), schema.column(*at).collation);
             schema.primary_key.iter().all(is_key)
         };
         if matches!(aggregate.kind, AggregateKind::Min | AggregateKind::SameRow)
@@ -69,7 +69,7 @@ pub(super) fn keep_dependent_ids(plan: &mut Plan, columns: &mut [Expr]) {
 }
 
 /// Whether the rows of a group have equal values in a column under this collation, because it is a key.
-fn is_key(keys: &[(Expr, Fold)], id: ColumnId, collation: Collator) -> bool {
+fn is_key(keys: &[(Expr, Fold)], id: ColumnId, collation: Collation) -> bool {
     keys.iter()
         .map(|(key, fold)| (key, *fold))
         .any(|(key, fold)| column(key) == Some(id) && fold.implies_equality(collation))

@@ -11,7 +11,7 @@ use twofold_proto::{
     value::ValueRef,
 };
 
-use super::access_path::{Held, as_own, has_collator, held};
+use super::access_path::{Held, as_own, has_collation, held};
 use crate::bind::tree::BoundTable;
 
 /// How deep lists stand in lists here; data nodes bear twice as much.
@@ -159,7 +159,7 @@ fn condition(
         },
         Expr::Among(quantified, _) => match (&quantified.of, context.given_set(expr)) {
             (Expr::Column(column, _), Some(set))
-                if set.values().len() <= SET_MAX && has_collator(table, *column, quantified.collation) =>
+                if set.values().len() <= SET_MAX && has_collation(table, *column, quantified.collation) =>
             {
                 let mut list = FilterBuilder::new();
                 for value in set.values() {
@@ -246,7 +246,7 @@ pub(super) fn compared(table: &BoundTable, column: usize, datum: &Datum) -> Held
         }
         (_, Datum::Null) => Held::Nothing,
         // Bytes compare by bytes.
-        (_, Datum::Binary(_)) if !table.schema.column(column).collator.is_binary() => Held::Several,
+        (_, Datum::Binary(_)) if !table.schema.column(column).collation.is_binary() => Held::Several,
         (SqlType::Float | SqlType::Double, _) => Held::Value(ValueRef::Float(datum.to_f64())),
         _ => held(table, column, datum),
     }

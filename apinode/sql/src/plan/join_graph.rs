@@ -7,7 +7,7 @@ use twofold_expr::{
     key::Fold,
     value::Datum,
 };
-use twofold_proto::{collation::Collator, operation::LockMode};
+use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     estimate::REQUEST,
@@ -68,7 +68,7 @@ pub(super) struct Condition {
 pub(super) struct Equality {
     pub sides: [Expr; 2],
     pub reads: [Inputs; 2],
-    pub collation: Collator,
+    pub collation: Collation,
     /// Set if both sides belong to a class of equal columns. An input needs only one equality of each class.
     pub class: Option<usize>,
 }
@@ -411,7 +411,7 @@ impl Graph {
     fn add_transitive_equalities(&mut self) {
         // Each class has its collation, and its columns with their inputs.
         type Members = BTreeMap<ColumnId, (Inputs, Expr)>;
-        let mut classes: Vec<(Collator, Members, Vec<usize>)> = Vec::new();
+        let mut classes: Vec<(Collation, Members, Vec<usize>)> = Vec::new();
         for (position, condition) in
             self.conditions.iter().enumerate().filter(|(_, condition)| condition.owner.is_none())
         {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
-    access_path::{Choice, has_collator},
+    access_path::{Choice, has_collation},
     band_join::Band,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
     index_choice::for_order,
@@ -440,9 +440,9 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
             let other = driver.column(left?).filter(|_| right == Some(scan.first + own))?;
             let stored = |scan: &Scan, at: usize| {
                 let definition = scan.table.schema.column(at);
-                (definition.column_type, definition.collator, scan.table.sql_type(at))
+                (definition.column_type, definition.collation, scan.table.sql_type(at))
             };
-            (stored(driver, other) == stored(scan, own) && has_collator(&scan.table, own, key.collation))
+            (stored(driver, other) == stored(scan, own) && has_collation(&scan.table, own, key.collation))
                 .then_some((position, other))
         })
     };

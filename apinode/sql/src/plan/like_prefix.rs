@@ -4,7 +4,7 @@
 //! contracts several characters into one weight, so the prefix ends before any character that could take part in that.
 
 use twofold_expr::value::Datum;
-use twofold_proto::{collation::Collator, schema::ColumnType, value::Value};
+use twofold_proto::{collation::Collation, schema::ColumnType, value::Value};
 
 use crate::bind::tree::BoundTable;
 
@@ -34,7 +34,7 @@ pub(super) fn of(table: &BoundTable, column: usize, pattern: &Datum, escape: Opt
 pub(super) fn of_text(table: &BoundTable, column: usize, start: impl Iterator<Item = char>) -> Option<Value> {
     let definition = table.schema.column(column);
     let ColumnType::Text { max_chars } = definition.column_type else { return None };
-    let prefix = searchable(start.take(room(max_chars)), definition.collator);
+    let prefix = searchable(start.take(room(max_chars)), definition.collation);
     (!prefix.is_empty() && table.sql_type(column).is_text()).then(|| prefix.into())
 }
 
@@ -52,9 +52,9 @@ fn literal(mut pattern: impl Iterator<Item = char>, escape: Option<char>) -> imp
     })
 }
 
-fn searchable(literal: impl Iterator<Item = char>, collation: Collator) -> String {
+fn searchable(literal: impl Iterator<Item = char>, collation: Collation) -> String {
     // Only this collation has contractions.
-    if collation != Collator::AI_CI {
+    if collation != Collation::ContractingAiCi {
         return literal.collect();
     }
     // A character without weight matches a combining mark.
@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn the_prefix_ends_at_a_wildcard_or_a_possible_contraction() {
-        let prefix = |pattern: &str| searchable(literal(pattern.chars(), Some('\\')), Collator::AI_CI);
+        let prefix =
+            |pattern: &str| searchable(literal(pattern.chars(), Some('\\')), Collation::ContractingAiCi);
         let cases = [
             ("abc%d", "abc"),
             ("a_c", "a"),
@@ -119,7 +120,7 @@ mod tests {
         fn every_match_has_the_sort_key_of_the_prefix(
             pairs in prop::collection::vec((0..TRICKY.len(), 0..TRICKY.len()), 1..4),
             rest in prop::collection::vec(prop::sample::select(&TRICKY[..]), 0..3),
-            collation in prop::sample::select(&Collator::ALL[..]),
+            collation in prop::sample::select(&Collation::ALL[..]),
         ) {
             let start: String = pairs.iter().map(|(at, _)| TRICKY[*at]).collect();
             // Each character is replaced by some other one that LIKE takes for it.

@@ -12,11 +12,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{
-    collation::{Collation, Collator},
-    message::WhenLocked,
-    operation::LockMode,
-};
+use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
 
 use super::{
     Wish,
@@ -258,7 +254,7 @@ impl Lowering<'_> {
         }
     }
 
-    pub fn key(&self, expr: Expr, collation: Collator) -> (Expr, Fold) {
+    pub fn key(&self, expr: Expr, collation: Collation) -> (Expr, Fold) {
         let fold = Fold::of(self.type_of(&expr), collation);
         (self.rounded(expr), fold)
     }
@@ -348,7 +344,7 @@ impl Lowering<'_> {
         }
         if let Some(collations) = &select.distinct {
             let keys =
-                output.iter().zip(collations).map(|(expr, collator)| self.key(expr.clone(), *collator));
+                output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
             let mut keys: Vec<_> = keys.collect();
             if select.group.is_none() {
                 let indexed = indexed_times(&select.from, &scope.columns);
@@ -664,7 +660,7 @@ impl Lowering<'_> {
         Ok((block, order))
     }
 
-    fn sort_key(&self, value: &Expr, collation: Collator) -> Order {
+    fn sort_key(&self, value: &Expr, collation: Collation) -> Order {
         ascending(if self.type_of(value).is_text() {
             value.clone().sort_key_by(collation)
         } else {

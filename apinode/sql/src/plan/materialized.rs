@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use twofold_expr::{error::SqlError, expression::tree::Expr};
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     lower::{Lowered, Lowering, Purpose, Scope},
@@ -120,7 +120,7 @@ impl Lowering<'_> {
 
     /// Adds a subquery that runs before the statement. Returns its slot.
     fn run_first(&mut self, plan: Plan, value: Option<ColumnId>) -> usize {
-        let (slot, collation) = (self.new_slot(), Collator::BINARY);
+        let (slot, collation) = (self.new_slot(), Collation::Binary);
         self.subqueries.push(Subquery {
             slot,
             plan,

@@ -13,7 +13,7 @@ use twofold_expr::{
     group::aggregate::Grouping,
     key::Fold,
 };
-use twofold_proto::{collation::Collator, message::WhenLocked, operation::LockMode};
+use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
 
 use super::{Wish, statistics::TableStatistics};
 pub use crate::rewrite::conditions::ColumnId;
@@ -302,8 +302,6 @@ pub struct Aggregation {
 pub enum AggregationRole {
     /// GROUP BY, or the aggregates of a query.
     Plain,
-    /// Likewise, but its last aggregate only serves to find the first row of each group.
-    Ranked,
     /// It counts the rows of the operands of INTERSECT or EXCEPT, whose result has the order of the first.
     SetOperation,
 }
@@ -337,7 +335,7 @@ pub struct JoinKey {
     /// The ID of each side that is a column.
     pub ids: [Option<ColumnId>; 2],
     /// How text compares.
-    pub collation: Collator,
+    pub collation: Collation,
 }
 
 /// See [`Join::method`]. The keys of the hash table restrict the scans of the other input.
@@ -407,7 +405,7 @@ pub struct Subquery {
     /// The kind of answer.
     pub answer: Answer,
     /// How the text of a set compares.
-    pub collation: Collator,
+    pub collation: Collation,
     /// Whether a set is used by IN or NOT IN. Other comparisons need only its least and its greatest value.
     pub tests_membership: bool,
 }

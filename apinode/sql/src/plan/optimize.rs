@@ -14,7 +14,7 @@ use twofold_proto::{ids::TableId, operation::LockMode};
 
 use super::{
     Access, Wish,
-    access_path::{Choice, choose, has_collator},
+    access_path::{Choice, choose, has_collation},
     early_stop::OrderKey,
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess, without_effects},
     index_choice, index_merge,
@@ -446,7 +446,7 @@ impl<'o> Optimizer<'o> {
         let key = |&at: &usize| {
             let value = Expr::Column(scan.first + at, table.sql_type(at));
             let is_text = table.sql_type(at).is_text();
-            ascending(if is_text { value.sort_key_by(table.schema.column(at).collator) } else { value })
+            ascending(if is_text { value.sort_key_by(table.schema.column(at).collation) } else { value })
         };
         sort.order = columns.iter().map(key).collect();
         scan.wish = Wish { order: columns.into_iter().map(|at| (at, false)).collect(), first: false };
@@ -574,7 +574,7 @@ fn is_numbered_by(plan: &Plan, id: ColumnId) -> bool {
 /// The order to ask a scan for: the wanted one, if it consists of the table's columns under their own collations.
 pub(super) fn wish(scan: &Scan, want: &Want) -> Wish {
     let own = |&(id, collation, descending): &OrderKey| {
-        Some((scan.column(id).filter(|column| has_collator(&scan.table, *column, collation))?, descending))
+        Some((scan.column(id).filter(|column| has_collation(&scan.table, *column, collation))?, descending))
     };
     let order: Vec<_> = want.order.iter().map(own).collect::<Option<_>>().unwrap_or_default();
     Wish { first: want.first && !order.is_empty(), order }

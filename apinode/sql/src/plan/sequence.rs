@@ -51,7 +51,7 @@ fn column_order(table: &BoundTable, key: &[u16], columns: &[Expr]) -> Vec<Order>
     let order = |&at: &u16| {
         let (at, column) = (usize::from(at), stored(&columns[usize::from(at)]).clone());
         let is_text = table.sql_type(at).is_text();
-        ascending(if is_text { column.sort_key_by(table.schema.column(at).collator) } else { column })
+        ascending(if is_text { column.sort_key_by(table.schema.column(at).collation) } else { column })
     };
     key.iter().map(order).collect()
 }

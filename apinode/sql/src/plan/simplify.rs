@@ -25,10 +25,10 @@ fn normalized(condition: Expr, is_negated: bool) -> Expr {
         Expr::Any(parts) => list(Arc::unwrap_or_clone(parts), is_negated, is_negated),
         Expr::Collated(..)
             if is_negated
-                && let (inner, collator) = condition.split_collated()
+                && let (inner, collation) = condition.split_collated()
                 && is_invertible(inner) =>
         {
-            normalized(inner.clone(), true).collated_by(Some(collator))
+            normalized(inner.clone(), true).collated_by(Some(collation))
         }
         Expr::Binary(operator, left, right) if is_negated && let Some(opposite) = opposite(operator) => {
             Expr::Binary(opposite, left, right)

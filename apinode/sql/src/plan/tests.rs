@@ -8,7 +8,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     filter::{Condition, Filter, FilterBuilder},
     key::key_text,
     operation::Change,
@@ -16,7 +16,7 @@ use twofold_proto::{
 };
 
 use super::{
-    access_path::{access, has_collator},
+    access_path::{access, has_collation},
     *,
 };
 use crate::{
@@ -61,10 +61,10 @@ fn simple_changes(
 /// What would spare the API node sorting the rows of a SELECT, or looking at all of them.
 fn wish_of(select: &Select) -> Wish {
     // An index has the order of its columns' collations.
-    let column = |expr: &Expr, collation: Collator| match expr {
+    let column = |expr: &Expr, collation: Collation| match expr {
         Expr::Column(column, _) => {
             let (source, at) = select.from.source_of(*column)?;
-            let is_own = source.table().is_some_and(|table| has_collator(table, at, collation));
+            let is_own = source.table().is_some_and(|table| has_collation(table, at, collation));
             is_own.then_some(*column)
         }
         _ => None,

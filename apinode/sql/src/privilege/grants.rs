@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_expr::expression::pattern::matches_pattern;
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{Level, Object, Privilege, Privileges};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 fn matches(database: &str, pattern: &str) -> bool {
-    matches_pattern(database, pattern, Some('\\'), Collator::BINARY) == Some(true)
+    matches_pattern(database, pattern, Some('\\'), Collation::Binary) == Some(true)
 }
 
 /// The literal text before a pattern's first wildcard, and the rest of the pattern.

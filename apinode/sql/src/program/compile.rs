@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use twofold_expr::{
     charset::Encoding,
-    collator,
+    collation,
     error::{Code, SqlError},
     sql_mode::SqlMode,
     types::SqlType,
@@ -117,18 +117,17 @@ impl Program {
 impl Compiler {
     /// A compiler at the start of a program's body.
     fn new(stored: Arc<StoredProgram>, table: Option<Arc<Schema>>) -> Result<Compiler, SqlError> {
-        let database_collator = collator::by_name(&stored.database_collation)?;
+        let database_collation = collation::by_name(&stored.database_collation)?;
         let environment = Environment {
             sql_mode: SqlMode::parse(&stored.sql_mode, drop)?,
             literals: Encoding::from_name(&stored.collation)?,
-            database_collation: database_collator.base(),
+            database_collation,
         };
         let clock = Variable::new(CLOCK_SLOT, ColumnDef::new("", SqlType::DateTime(0).column_type()), None);
         let program = Program {
             stored: stored.clone(),
             table,
             environment,
-            database_collator,
             parameters: Vec::new(),
             result: None,
             statements: Vec::new(),

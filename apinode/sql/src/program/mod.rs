@@ -16,7 +16,7 @@ use std::{ops::Range, sync::Arc};
 
 use twofold_expr::{charset::Encoding, error::SqlError, sql_mode::SqlMode};
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     schema::Schema,
     stored_program::{ProgramKind, StoredProgram},
 };
@@ -27,7 +27,6 @@ pub use self::{
     variable::{CLOCK_SLOT, Locals, Row, Variable},
 };
 use crate::parse::Parsed;
-use twofold_proto::collation::Collation;
 
 /// The direction in which a parameter passes a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,8 +48,6 @@ pub struct Program {
     pub table: Option<Arc<Schema>>,
     /// The settings under which it runs.
     pub environment: Environment,
-    /// [`Environment::database_collation`] with its strength.
-    pub(crate) database_collator: Collator,
     /// The parameters of a routine.
     pub parameters: Vec<(Mode, Arc<Variable>)>,
     /// The variable that receives a function's result.

@@ -118,10 +118,10 @@ impl Translator<'_> {
         };
         let instructions = self.program.instructions.iter().enumerate();
         let variable = |variable: &Variable| match variable.value_type() {
-            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.def.collator),
-            sql_type if is_variable_type(sql_type) => (sql_type, variable.def.collator),
+            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.def.collation),
+            sql_type if is_variable_type(sql_type) => (sql_type, variable.def.collation),
             // No expression reads or assigns it.
-            _ => (SqlType::Blob(u32::MAX), variable.def.collator),
+            _ => (SqlType::Blob(u32::MAX), variable.def.collation),
         };
         Procedure {
             instructions: instructions

@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 /// Identifies a column within a statement.
 pub type ColumnId = usize;
@@ -107,7 +107,7 @@ pub fn implied(condition: &Expr, columns: &BTreeSet<ColumnId>) -> Option<Expr> {
 pub(crate) fn hash_equality<'c>(
     condition: &'c Expr,
     parameters: &[Datum],
-) -> Option<([&'c Expr; 2], Collator)> {
+) -> Option<([&'c Expr; 2], Collation)> {
     let (Expr::Binary(Binary::Equal, left, right), collation) = condition.split_collated() else {
         return None;
     };
@@ -127,7 +127,7 @@ pub(crate) fn correlating_equality<'c>(
     condition: &'c Expr,
     columns: &BTreeSet<ColumnId>,
     parameters: &[Datum],
-) -> Option<([&'c Expr; 2], Collator)> {
+) -> Option<([&'c Expr; 2], Collation)> {
     let ([a, b], collation) = hash_equality(condition, parameters)?;
     let fits = |outer: &Expr, inner: &Expr| {
         !outer.is_constant()
@@ -185,12 +185,12 @@ fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
             return Expr::Constant(value, expr.sql_type(context.parameters));
         }
     }
-    let collator = matches!(expr, Expr::Collated(..)).then(|| expr.split_collated().1);
+    let collation = matches!(expr, Expr::Collated(..)).then(|| expr.split_collated().1);
     let bytes_max =
         if matches!(expr, Expr::Named(..)) { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
     let fold = || map_operands(expr, |operand| fold_within(operand, context, bytes_max));
-    match collator {
-        Some(collator) => context.with_collator(collator, fold),
+    match collation {
+        Some(collation) => context.with_collation(collation, fold),
         None => fold(),
     }
 }

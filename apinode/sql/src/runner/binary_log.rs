@@ -5,8 +5,8 @@ use std::sync::Arc;
 use twofold_cluster_client::request::{Operations, Options};
 use twofold_expr::{
     charset::Charset,
+    collation,
     collation::UTF8MB4,
-    collator,
     error::{SqlError, codes},
     expression::{Context, tree::Expr},
     sql_mode::SqlMode,
@@ -72,7 +72,8 @@ fn is_reproducible(
     let depends_on_clock = is_instant(from) != is_instant(to)
         || is_instant(to) && loses_nulls
         || matches!(from, SqlType::Time(_)) && to.is_temporal();
-    let (old_charset, charset) = (collator::charset(old.collator).name, collator::charset(new.collator).name);
+    let (old_charset, charset) =
+        (collation::charset(old.collation).name, collation::charset(new.collation).name);
     let keeps_values = keeps_meaning(old, new)
         && old.generated.is_none()
         && (charset == old_charset || charset == UTF8MB4.name)
@@ -113,7 +114,8 @@ impl Runner {
         }
         let bytes = |column: &ColumnDef| match SqlType::of(column) {
             SqlType::Char(length) | SqlType::Varchar(length) => {
-                let charset = Charset::from_name(collator::charset(column.collator).name).unwrap_or_default();
+                let charset =
+                    Charset::from_name(collation::charset(column.collation).name).unwrap_or_default();
                 u64::from(length) * u64::from(charset.char_bytes())
             }
             SqlType::Binary(length) | SqlType::Varbinary(length) => length.into(),

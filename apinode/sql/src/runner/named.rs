@@ -93,8 +93,8 @@ impl Runner {
                 let values: Vec<Datum> = variables.iter().map(read).collect::<Result<_, _>>()?;
                 let executed = Box::pin(self.statement(Source::Prepared(prepared), &values, output)).await;
                 for (position, column, value) in std::mem::take(&mut self.programs.outputs) {
-                    let collator = column.details.collation.unwrap_or(self.session.collator());
-                    self.set_user(&variables[position], value, collator)?;
+                    let collation = column.details.collation.unwrap_or(self.session.collation());
+                    self.set_user(&variables[position], value, collation)?;
                 }
                 return Ok(Some(executed));
             }

@@ -16,7 +16,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    collation::Collator,
+    collation::Collation,
     error::{Error, ErrorCode},
     time::Time,
 };
@@ -194,9 +194,14 @@ impl Runner {
         Ok(self.transaction.stay(&self.handle).await?)
     }
 
-    pub(super) fn set_user(&mut self, name: &str, value: Datum, collator: Collator) -> Result<(), SqlError> {
+    pub(super) fn set_user(
+        &mut self,
+        name: &str,
+        value: Datum,
+        collation: Collation,
+    ) -> Result<(), SqlError> {
         self.programs.side_effects += 1;
-        self.session.set_user(name, value, collator)
+        self.session.set_user(name, value, collation)
     }
 
     /// Counts one event of this session.
@@ -319,9 +324,10 @@ impl Runner {
         if lock_calls.pending().is_some() {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
         }
-        while let Some((name, variable::UserValue { value, collator })) = variables.borrow_mut().pop_first() {
+        while let Some((name, variable::UserValue { value, collation })) = variables.borrow_mut().pop_first()
+        {
             result =
-                result.and_then(|outcome| Ok(self.set_user(&name, value, collator).map(|()| outcome)?));
+                result.and_then(|outcome| Ok(self.set_user(&name, value, collation).map(|()| outcome)?));
         }
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
@@ -505,7 +511,7 @@ impl Runner {
         self.learn_grants().await?;
         self.session.permit(name)?;
         define::check_database(self.handle(), name).await?;
-        self.session.set_database_collator(define::database_collation(self.handle(), name).await?);
+        self.session.database_collation = define::database_collation(self.handle(), name).await?;
         self.session.database = Some(name.to_owned());
         self.note_database();
         Ok(())
@@ -552,10 +558,10 @@ impl Runner {
                 let value = value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
                 self.session.set(name, value.as_ref(), context)
             }
-            Setting::User(name, value, collator) => {
+            Setting::User(name, value, collation) => {
                 let value = value.evaluate(row, context)?;
                 context.variables.map(|assigned| assigned.borrow_mut().remove(&name.to_lowercase()));
-                self.set_user(name, value, *collator)
+                self.set_user(name, value, *collation)
             }
             Setting::Local(slot, value) => {
                 self.programs.assigned.push((*slot, value.evaluate(row, context)?));

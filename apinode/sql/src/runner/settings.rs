@@ -26,6 +26,7 @@ impl Runner {
         let sql = if self.session.is_internal() { SqlSettings::default() } else { tables.sql_settings() };
         (self.session.binary_log, self.session.has_link_targets) =
             (tables.binary_log(), tables.has_link_targets());
+        self.session.contracting.follow(&tables.contracting);
         self.session.follow_profile(sql);
         self.session.follow_globals(&tables.definitions().globals);
         if let Some((_, mut settings, replication)) = self.thread.settings.get() {

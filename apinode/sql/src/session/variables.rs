@@ -5,7 +5,7 @@ use std::time::Duration;
 use twofold_expr::{
     budget::STATEMENT_MIN,
     charset::{Charset, Encoding},
-    collator,
+    collation,
     error::{Code, SqlError, codes},
     expression::{Context, Level, function::cipher::ENCRYPTION_MODES},
     sql_mode::SqlMode,
@@ -57,8 +57,8 @@ impl Session {
                 self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
             }
             "collation_connection" => self.charsets.connection.name.into(),
-            "character_set_database" => collator::charset(self.database_collator()).name.into(),
-            "collation_database" => collator::name(self.database_collator()).into(),
+            "character_set_database" => collation::charset(self.database_collation).name.into(),
+            "collation_database" => collation::name(self.database_collation).into(),
             "autocommit" => self.autocommit.into(),
             QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
             REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),

@@ -11,7 +11,7 @@ use twofold_expr::{
     types::{NOT_FIXED, SqlType},
     value::Datum,
 };
-use twofold_proto::collation::{Collator, Repertoire};
+use twofold_proto::collation::{Collation, Repertoire};
 
 use super::{
     capability, flag,
@@ -42,7 +42,7 @@ pub struct Details {
     /// The flags of a stored column's declaration and indexes; `None` for an expression.
     pub(crate) flags: Option<u16>,
     /// The collation of text; `None` if it is made of literals.
-    pub(crate) collation: Option<Collator>,
+    pub(crate) collation: Option<Collation>,
     /// The attributes of a stored number.
     pub(crate) format: NumberFormat,
     /// Whether it is a spatial column, whose values drivers decode.
@@ -306,7 +306,7 @@ fn flags(column: &ResultColumn, origin: &Origin) -> u16 {
         SqlType::Json => true,
         // Connector/J returns a TINYINT(1) with this flag as bytes.
         SqlType::Bool | SqlType::Bit(_) => false,
-        _ if sql_type.is_text() => column.details.collation.is_some_and(Collator::is_by_code_point),
+        _ if sql_type.is_text() => column.details.collation.is_some_and(Collation::is_by_code_point),
         _ => !(sql_type.is_number() && is_stored),
     };
     let (stored, format) = (column.details.flags.unwrap_or(0), column.details.format);

@@ -116,7 +116,7 @@ fn accepts(local: &ColumnDef, source: &ColumnDef) -> bool {
     };
     accepts_sql_type(&local.declared_type, &source.declared_type)
         && is_wide_enough
-        && (&local.name, local.collator, local.nullable) == (&source.name, source.collator, source.nullable)
+        && (&local.name, local.collation, local.nullable) == (&source.name, source.collation, source.nullable)
 }
 
 /// Compares what two declarations add to the stored type, such as a DECIMAL's scale. UNSIGNED does not count.

@@ -48,7 +48,7 @@ fn role(operation: &OperationRef<'_>, tables: &Tables) -> Option<Role> {
     // A write can change the spelling of a primary key, but not its sort key.
     let can_change = |column: u16| {
         schema.constraints().is_referenced_column(column)
-            && !(schema.primary_key.contains(&column) && schema.column(column).collator.is_binary())
+            && !(schema.primary_key.contains(&column) && schema.column(column).collation.is_binary())
     };
     Some(match (operation.kind, body.assignments) {
         (OperationKind::Delete, None) => Role::Deletes(operation.table),

@@ -52,6 +52,10 @@ pub(super) fn enum_position(call: &Call<'_>) -> Result<Datum, SqlError> {
 }
 
 pub(super) fn field(call: &Call<'_>) -> Result<Datum, SqlError> {
+    // The position of an ENUM's value is computed with this function.
+    if call.values[0].is_invalid_member() {
+        return Ok(Datum::Int(0));
+    }
     for (index, item) in call.values.iter().enumerate().skip(1) {
         if compare(&call.values[0], item, call.context)?.is_some_and(|order| order.is_eq()) {
             return Ok(Datum::Int(index as i64));

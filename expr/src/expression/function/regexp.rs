@@ -49,7 +49,7 @@ impl<'c> Search<'c> {
         search: impl FnOnce(&Regex) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         let call = self.call;
-        let exact = self.binary || call.context.collator().is_case_sensitive();
+        let exact = self.binary || call.context.collation().is_case_sensitive();
         let mut flags = Flags { exact, ..Flags::default() };
         for letter in call.values.get(options).map(Datum::text).unwrap_or_default().chars() {
             match letter {

@@ -27,15 +27,15 @@ fn check_work(call: &Call<'_>, bytes: usize) -> Result<(), SqlError> {
 
 fn is_equal(call: &Call<'_>, a: &[u8], b: &[u8]) -> bool {
     match (str::from_utf8(a), str::from_utf8(b)) {
-        (Ok(a), Ok(b)) => call.context.collator().compare(a, b).is_eq(),
+        (Ok(a), Ok(b)) => call.context.collation().compare(a, b).is_eq(),
         _ => a == b,
     }
 }
 
 /// The offset of the first match. As in MySQL, a match has as many bytes as the needle.
 fn find(call: &Call<'_>, subject: &[u8], needle: &[u8], binary: bool) -> Result<Option<usize>, SqlError> {
-    let (collator, is_ascii) = (call.context.collator(), || subject.is_ascii() && needle.is_ascii());
-    if binary || needle.is_empty() || collator.is_exact() || collator.is_case_sensitive() && is_ascii() {
+    let (collation, is_ascii) = (call.context.collation(), || subject.is_ascii() && needle.is_ascii());
+    if binary || needle.is_empty() || collation.is_exact() || collation.is_case_sensitive() && is_ascii() {
         return Ok(memmem::find(subject, needle));
     }
     if is_ascii() {
@@ -65,7 +65,7 @@ pub(super) fn locate(call: &Call<'_>) -> Result<Datum, SqlError> {
 
 pub(super) fn find_in_set(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (wanted, list) = (call.bytes(0), call.bytes(1));
-    let is_exact = call.has_binary() || call.context.collator().is_exact();
+    let is_exact = call.has_binary() || call.context.collation().is_exact();
     // Trailing spaces count, whatever the collation.
     let spaces = |text: &[u8]| text.iter().rev().take_while(|byte| **byte == b' ').count();
     let wanted_spaces = spaces(&wanted);

@@ -16,7 +16,7 @@ mod table;
 pub(crate) mod typed;
 
 pub(crate) use self::normal::column_value;
-pub use self::normal::{normal_column, normal_input, normalize_column};
+pub use self::normal::{normal_column, normal_input, normalize_column, without_false_decimals};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
 pub use self::{create::ELEMENT, inspect::TEMPORAL};

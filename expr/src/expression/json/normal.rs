@@ -27,6 +27,12 @@ pub fn normal_column(text: &str) -> Option<String> {
     }
 }
 
+/// The normal form of a text whose numbers [`normal_column`] would take for DECIMALs; `None` for any other text.
+pub fn without_false_decimals(text: &str) -> Option<String> {
+    let is_ambiguous = text.contains('.') && !text.contains('\t') && rewrite(text, true)? == text;
+    is_ambiguous.then(|| normal_input(text))?.filter(|normal| normal != text)
+}
+
 /// Like [`normal_column`], with the types that the text [marks](typed).
 pub(super) fn normal_value(text: &str) -> Option<Datum> {
     let kept = rewrite(text, true)?;
@@ -47,8 +53,10 @@ pub fn normalize_column(value: &mut Datum) {
 
 /// The value of the text of a JSON column, which is not normalized.
 pub(crate) fn column_value(text: String) -> Datum {
-    let is_marked = text.contains("\t ") && rewrite(&text, true).is_some_and(|kept| kept == text);
-    if is_marked { typed::datum(text) } else { Datum::Text(text) }
+    match text.contains("\t ").then(|| normal_value(&text)) {
+        Some(Some(marked @ Datum::Json(..))) => marked,
+        _ => Datum::Text(text),
+    }
 }
 
 fn rewrite(text: &str, keeps_types: bool) -> Option<String> {

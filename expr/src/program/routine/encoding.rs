@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
@@ -58,7 +58,8 @@ impl Routine {
         put_list(&self.procedures, &mut bytes, |procedure, out| {
             put_list(&procedure.variables, out, |&(sql_type, collation), out| {
                 put_type(sql_type, out);
-                put_choice(&Collator::ALL, collation, out);
+                // Only the character set matters, and version 24 lacks the other variant.
+                put_choice(&Collation::ALL, collation.contracting(), out);
             });
             put_list(&procedure.instructions, out, Instruction::encode);
         });
@@ -75,7 +76,7 @@ impl Routine {
         let mut reader = Reader::new(bytes, "routine");
         let procedures = read_list(&mut reader, |reader| {
             let variables =
-                read_list(reader, |reader| Ok((read_type(reader)?, read_choice(&Collator::ALL, reader)?)))?;
+                read_list(reader, |reader| Ok((read_type(reader)?, read_choice(&Collation::ALL, reader)?)))?;
             Ok(Procedure { variables, instructions: read_list(reader, Instruction::decode)? })
         })?;
         reader.finish().map(|()| Routine { procedures })

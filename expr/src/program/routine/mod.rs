@@ -11,7 +11,7 @@ mod run;
 mod tests;
 
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
@@ -42,7 +42,7 @@ pub struct Routine {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Procedure {
     /// The first holds the local time, in whole seconds.
-    pub variables: Vec<(SqlType, Collator)>,
+    pub variables: Vec<(SqlType, Collation)>,
     /// The procedure returns after the last.
     pub instructions: Vec<Instruction>,
 }

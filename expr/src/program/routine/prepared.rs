@@ -85,8 +85,8 @@ impl PreparedRoutine {
             .map(|procedure| checker.procedure(procedure))
             .collect::<Result<_, _>>()?;
         let Checker { tables, may_write, .. } = checker;
-        let variable = |(sql_type, collator): (SqlType, _)| {
-            (ColumnDef { nullable: true, collator, ..ColumnDef::new("", sql_type.column_type()) }, sql_type)
+        let variable = |(sql_type, collation): (SqlType, _)| {
+            (ColumnDef { nullable: true, collation, ..ColumnDef::new("", sql_type.column_type()) }, sql_type)
         };
         let prepared = |(procedure, costs): (Procedure, Vec<Linear>)| PreparedProcedure {
             variables: procedure.variables.into_iter().map(variable).collect(),

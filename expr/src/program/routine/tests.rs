@@ -43,7 +43,7 @@ fn insert() -> RowStatement {
 /// A procedure with a number and a text, and its call.
 fn call(instructions: Vec<Instruction>) -> Call {
     let variables =
-        [SqlType::DateTime(0), SqlType::BIGINT, TEXT].map(|sql_type| (sql_type, Collator::BINARY));
+        [SqlType::DateTime(0), SqlType::BIGINT, TEXT].map(|sql_type| (sql_type, Collation::Binary));
     let routine =
         Routine { procedures: vec![Procedure { variables: variables.into(), instructions }] }.to_bytes();
     let frame = Frame { procedure: 0, position: 0, values: vec![Datum::Null, Datum::Int(0), "x".into()] };

@@ -25,14 +25,19 @@ fn assert_form(expr: Expr, form: Expr) {
 }
 
 fn marked(operand: Expr, marks: usize) -> Expr {
-    (0..marks).fold(operand, |inner, _| Expr::SortKey(Box::new(inner), Collator::BINARY))
+    (0..marks).fold(operand, |inner, _| Expr::SortKey(Box::new(inner), Collation::Binary))
 }
 
 #[test]
 fn a_strength_is_encoded_as_marks() {
-    for (marks, collator) in [Collator::AI_CI, Collator::AS_CI, Collator::AS_CS].into_iter().enumerate() {
+    for (marks, collation) in
+        [Collation::ContractingAiCi, Collation::AsCi, Collation::AsCs].into_iter().enumerate()
+    {
         for node in [Expr::Collated, Expr::SortKey] {
-            assert_form(node(Box::new(TEXT), collator), node(Box::new(marked(TEXT, marks)), Collator::AI_CI));
+            assert_form(
+                node(Box::new(TEXT), collation),
+                node(Box::new(marked(TEXT, marks)), Collation::ContractingAiCi),
+            );
         }
         let program = |operand: Expr, collation| {
             let argument = Some(operand.clone());
@@ -51,10 +56,10 @@ fn a_strength_is_encoded_as_marks() {
             }
         };
         let (mut own, mut expected) = (Vec::new(), Vec::new());
-        program(TEXT, collator).encode(&mut own);
-        program(marked(TEXT, marks), Collator::AI_CI).encode(&mut expected);
+        program(TEXT, collation).encode(&mut own);
+        program(marked(TEXT, marks), Collation::ContractingAiCi).encode(&mut expected);
         assert_eq!(own, expected);
-        assert_eq!(Program::decode(&own), Ok(program(TEXT, collator)));
+        assert_eq!(Program::decode(&own), Ok(program(TEXT, collation)));
     }
 }
 
@@ -84,7 +89,7 @@ fn every_named_function_has_its_own_encoding() {
 
 #[test]
 fn marks_count_toward_the_limits() {
-    let is_same = |collator| Expr::binary(Binary::Equal, TEXT, TEXT).collated_by(Some(collator));
-    let any = |collator| Expr::any(vec![is_same(collator); 600]);
-    assert!(is_pushable(&any(Collator::AS_CI)) && !is_pushable(&any(Collator::AS_CS)));
+    let is_same = |collation| Expr::binary(Binary::Equal, TEXT, TEXT).collated_by(Some(collation));
+    let any = |collation| Expr::any(vec![is_same(collation); 600]);
+    assert!(is_pushable(&any(Collation::AsCi)) && !is_pushable(&any(Collation::AsCs)));
 }

@@ -96,7 +96,7 @@ fn any_expr() -> impl Strategy<Value = Expr> {
                 0 => Expr::Between(Box::new(a), Box::new((b, c))),
                 1 => Expr::Case(Some(Box::new(a)), vec![(b, c)], None),
                 2 => Expr::Like(Box::new(a), Box::new(b), Some('a')),
-                _ => a.sort_key_by(Collation::AiCi.into()),
+                _ => a.sort_key_by(Collation::AiCi),
             }),
         ]
     })
@@ -110,7 +110,7 @@ fn output(form: usize, a: Expr, b: Expr) -> Output {
         Some(&kind) => {
             let concat = (kind == GroupConcat).then(|| Box::new(concat));
             let aggregate =
-                Aggregate { kind, argument: Some(b), distinct: false, collation: Collator::AI_CI, concat };
+                Aggregate { kind, argument: Some(b), distinct: false, collation: Collation::AiCi, concat };
             Output::Groups(Grouping { keys: vec![(a, Fold::Json)], aggregates: vec![aggregate] })
         }
         None if form == 7 => {

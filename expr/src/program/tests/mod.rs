@@ -5,7 +5,7 @@ mod writes;
 
 use proptest::prelude::*;
 use twofold_proto::{
-    collation::{Collation, Collator},
+    collation::Collation,
     ids::{IndexId, TableId},
     row::{RowRef, encode_row},
     schema::{Column, Index, Schema, Table},
@@ -203,7 +203,7 @@ fn any_condition() -> impl Strategy<Value = Expr> {
     let choices = (
         0..7,
         prop::sample::select(&BINARY[11..18]),
-        prop::option::of(prop::sample::select(&Collator::ALL[..])),
+        prop::option::of(prop::sample::select(&Collation::ALL[..])),
     );
     let leaf = (operands, choices).prop_map(|((of, items), (form, operator, collation))| {
         let (a, b) = (items[0].clone(), items[1].clone());
@@ -311,7 +311,7 @@ fn a_step_stops_grouping_keys_that_do_not_repeat() {
         kind,
         argument,
         distinct: false,
-        collation: Collator::BINARY,
+        collation: Collation::Binary,
         concat: None,
     };
     let aggregates =
@@ -374,7 +374,7 @@ proptest! {
             row[1] == Datum::Int(wanted) && filter.iter().all(|condition| condition.holds(row, &Context::default()).unwrap())
         };
         let expected: Vec<Vec<Datum>> = rows.iter().filter(is_selected).cloned().collect();
-        let key_filters = vec![KeyFilter { values: vec![if direct { column(1) } else { column(1).collated_by(Some(Collation::AiCi.into())) }], filter: bloom }];
+        let key_filters = vec![KeyFilter { values: vec![if direct { column(1) } else { column(1).collated_by(Some(Collation::AiCi)) }], filter: bloom }];
         let program = Program { filter, key_filters, ..program(Output::Rows((0..6).map(column).collect())) };
         prop_assert_eq!(Stored::new(&rows).run(&program, Limits { rows: 2, ..UNLIMITED }), expected);
     }
@@ -393,10 +393,10 @@ proptest! {
 
     #[test]
     fn partial_groups_merge_into_the_whole(rows in any_rows(), work in 0u64..200) {
-        let aggregate = |kind, argument| Aggregate { kind, argument, distinct: false, collation: Collator::AI_CI, concat: None };
+        let aggregate = |kind, argument| Aggregate { kind, argument, distinct: false, collation: Collation::AiCi, concat: None };
         let product = Expr::binary(Binary::Multiply, column(2), Expr::Unary(Unary::Negate, Box::new(column(5))));
         let aggregates = vec![aggregate(AggregateKind::Count, None), aggregate(AggregateKind::Avg, Some(product)), aggregate(AggregateKind::Max, Some(column(3)))];
-        let grouping = Grouping { keys: vec![(column(4), Fold::Text(Collator::AI_CI))], aggregates };
+        let grouping = Grouping { keys: vec![(column(4), Fold::Text(Collation::AiCi))], aggregates };
         let (mut merged, mut whole, context) = (GroupTable::new(&grouping), GroupTable::new(&grouping), Context::default());
         for partial in Stored::new(&rows).run(&program(Output::Groups(grouping.clone())), Limits { work, ..UNLIMITED }) {
             merged.merge(&partial, &context).unwrap();

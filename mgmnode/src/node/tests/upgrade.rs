@@ -2,11 +2,7 @@
 
 use raft::eraftpb::Entry;
 use twofold_proto::sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings};
-use twofold_proto::{
-    Durability,
-    collation::{Collation, Collator},
-    format::ClusterVersion,
-};
+use twofold_proto::{Durability, collation::Collation, format::ClusterVersion};
 
 use super::*;
 use crate::{log::encode, register::Proposal};
@@ -111,9 +107,9 @@ fn old_programs_are_refused_afterwards_except_angels() {
 
 #[test]
 fn new_collations_wait_for_the_cluster_version() {
-    collation_waits(ClusterVersion::V3, Collation::PaddedBinary.into());
-    collation_waits(ClusterVersion::V6, Collation::UnicodeCi.into());
-    collation_waits(ClusterVersion::V21, Collator::AS_CS);
+    collation_waits(ClusterVersion::V3, Collation::PaddedBinary);
+    collation_waits(ClusterVersion::V6, Collation::UnicodeCi);
+    collation_waits(ClusterVersion::V21, Collation::AsCs);
 }
 
 #[test]
@@ -127,9 +123,10 @@ fn a_table_with_a_reserved_name_prevents_finalizing() {
     assert_eq!(finalize(&mut driver), Ok(NEW));
 }
 
-fn collation_waits(version: ClusterVersion, collator: Collator) {
+fn collation_waits(version: ClusterVersion, collation: Collation) {
     let (mut driver, _, api) = upgraded_from(version);
-    let column = Column::new("padded", ColumnType::Text { max_chars: 9 }).nullable().with_collator(collator);
+    let column =
+        Column::new("padded", ColumnType::Text { max_chars: 9 }).nullable().with_collation(collation);
     let mut with_column = table("u");
     with_column.columns.push(column.clone());
     let mut request = 0;

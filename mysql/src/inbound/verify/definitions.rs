@@ -10,7 +10,7 @@ use std::{
 
 use twofold_binlog::object::{Kind, Object};
 use twofold_client_driver::handle::Handle;
-use twofold_expr::collator;
+use twofold_expr::collation;
 use twofold_sql::bind::TableName;
 
 use super::{Verified, Writer};
@@ -53,7 +53,7 @@ fn excerpt(Line { text: line, .. }: &Line, other: Option<&Line>) -> String {
 /// What a server reports about a column, in words that all three use.
 fn account_of(column: &SourceColumn) -> String {
     let collation =
-        collator::by_name(&column.collation).map_or(&*column.collation, |known| collator::name(known));
+        collation::by_name(&column.collation).map_or(&*column.collation, |known| collation::name(known));
     let data_type = column.data_type.replace("geometrycollection", "geomcollection");
     format!("{data_type} {collation}{}", if column.is_nullable { "" } else { " NOT NULL" })
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     catalog::{ColumnDef, DeclaredType, Generated},
-    collation::{Collation, Collator, Strength},
+    collation::Collation,
     schema::Column,
 };
 
@@ -21,7 +21,8 @@ const SPREAD: &str = "spread";
 const SRID: &str = "srid";
 const STORED: &str = "stored";
 const STRENGTH: &str = "strength";
-const STRENGTHS: [(Strength, &str); 2] = [(Strength::Secondary, "2"), (Strength::Tertiary, "3")];
+/// These collations are stored as [`Collation::ContractingAiCi`] with a strength.
+const STRENGTHS: [(Collation, &str); 2] = [(Collation::AsCi, "2"), (Collation::AsCs, "3")];
 const VIRTUAL: &str = "virtual";
 
 /// The parts of a declaration that [`ColumnDef`] has no field for. Only other programs and releases write any.
@@ -46,14 +47,14 @@ impl ColumnDef {
         let mut generated =
             |name, is_stored| rest.remove(name).map(|expression| Generated { expression, is_stored });
         let generated = generated(STORED, true).or_else(|| generated(VIRTUAL, false));
-        let strength = take(&mut rest, STRENGTH, |text| {
+        let stronger = take(&mut rest, STRENGTH, |text| {
             let known = STRENGTHS.iter().find(|(_, own)| *own == text);
-            known.map(|(strength, _)| *strength).filter(|_| *collation == Collation::AiCi)
+            known.map(|(stronger, _)| *stronger).filter(|_| *collation == Collation::ContractingAiCi)
         });
         ColumnDef {
             name: name.clone(),
             column_type: *column_type,
-            collator: Collator::new(*collation, strength.unwrap_or_default()),
+            collation: stronger.unwrap_or(*collation),
             nullable: *nullable,
             default: default.clone(),
             default_expression: rest.remove(DEFAULT),
@@ -87,7 +88,7 @@ impl ColumnDef {
             name,
             column_type,
             declared_type,
-            collator,
+            collation,
             nullable,
             default,
             default_expression,
@@ -104,7 +105,7 @@ impl ColumnDef {
             initial,
             remainder,
         } = self;
-        let strength = STRENGTHS.iter().find(|(own, _)| *own == collator.strength());
+        let strength = STRENGTHS.iter().find(|(own, _)| own == collation);
         let own = [
             default_expression.clone().map(|text| (DEFAULT, text)),
             generated.clone().map(|it| (if it.is_stored { STORED } else { VIRTUAL }, it.expression)),
@@ -126,7 +127,7 @@ impl ColumnDef {
         Column {
             name: name.clone(),
             column_type: *column_type,
-            collation: collator.base(),
+            collation: if strength.is_some() { Collation::ContractingAiCi } else { *collation },
             nullable: *nullable,
             default: default.clone(),
             initial: initial.clone(),
@@ -147,13 +148,7 @@ pub(super) fn take<T>(all: &mut Annotations, name: &str, read: impl FnOnce(&str)
 impl Column {
     /// The same column of text, that compares so.
     pub fn with_collation(self, collation: Collation) -> Column {
-        self.with_collator(collation.into())
-    }
-
-    /// Like [`Column::with_collation`], for any collation.
-    #[doc(hidden)]
-    pub fn with_collator(self, collator: Collator) -> Column {
-        ColumnDef { collator, ..ColumnDef::from_stored(&self) }.to_stored()
+        ColumnDef { collation, ..ColumnDef::from_stored(&self) }.to_stored()
     }
 
     /// Whether nodes before cluster version 8 would misread its declaration.

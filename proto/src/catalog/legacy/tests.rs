@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use crate::{
     catalog::*,
-    collation::Collator,
+    collation::Collation,
     disk_table::Storage,
     dropped_columns::DroppedColumn,
     eviction::EVICT_LRU,
@@ -22,7 +22,7 @@ proptest! {
         let [auto_increment, default_now, update_now, is_hidden, is_spread, is_stored] = flags;
         let column = ColumnDef {
             declared_type: DeclaredType::Enum(vec!["\0a=b\0".into(), " default now".into(), text.clone()]),
-            collator: Collator::AS_CS,
+            collation: Collation::AsCs,
             auto_increment,
             default_now,
             update_now,

@@ -171,6 +171,19 @@ fn data_of_release_0_1_3_survives_finalizing_and_a_restart() {
     check_rankings(&cluster);
     check_writes_to_rankings(&cluster);
     check_writes_after_dropped_columns(&cluster);
+    check_contractions(&cluster);
+}
+
+/// A database with older text columns keeps their collation, so that its foreign keys work. A new one has MySQL's.
+fn check_contractions(cluster: &Cluster) {
+    let tables = "CREATE TABLE p (s VARCHAR(9) PRIMARY KEY); INSERT INTO p VALUES ('เก'), ('ขา'); \
+                  CREATE TABLE c (s VARCHAR(9) COLLATE utf8mb4_0900_ai_ci, FOREIGN KEY (s) REFERENCES p (s)); \
+                  INSERT INTO c VALUES ('เก'); SELECT MIN(s) AS least FROM p; SHOW CREATE TABLE c";
+    let old = sql(cluster, &format!("USE d; {tables}"));
+    let new = sql(cluster, &format!("CREATE DATABASE thai; USE thai; {tables}"));
+    assert!(old.starts_with("least\nเก\n"), "{old}");
+    assert_eq!(new, old.replace("least\nเก", "least\nขา"));
+    assert_eq!(sql(cluster, "SELECT COUNT(*) AS n FROM d.p JOIN thai.p USING (s)"), "n\n2\n");
 }
 
 /// Rewrites the rows of every layout in `fixtures/sql/dropped.sql`. The remaining columns must keep their values.

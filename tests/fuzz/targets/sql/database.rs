@@ -155,8 +155,8 @@ impl Database {
 fn set(setting: &Setting, session: &mut Session, context: &Context<'_>) -> Result {
     match setting {
         Setting::Variable(name, expr) => session.set(name, optional(expr, &[], context)?.as_ref(), context),
-        Setting::User(name, expr, collator) => {
-            session.set_user(name, expr.evaluate(&[], context)?, *collator)
+        Setting::User(name, expr, collation) => {
+            session.set_user(name, expr.evaluate(&[], context)?, *collation)
         }
         Setting::Names(charset, collation) => session.set_names(charset, collation.as_deref(), context),
         Setting::Discard(expr) | Setting::Local(_, expr) => expr.evaluate(&[], context).map(drop),

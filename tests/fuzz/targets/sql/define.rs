@@ -23,7 +23,7 @@ impl Database {
         match define {
             Define::CreateTable { table, constraints, .. } => {
                 let mut table = TableDef::from_stored(&table);
-                settle_default(&mut table, session.database_collator());
+                settle_default(&mut table, session.database_collation);
                 Scope { session, tables: &tables }.declare_for(&mut table, &constraints)?;
                 self.put(table);
             }
@@ -38,7 +38,7 @@ impl Database {
             }
             Define::Alter(alteration) => {
                 let mut alteration = alteration.decoded();
-                settle_default(&mut alteration.new, session.database_collator());
+                settle_default(&mut alteration.new, session.database_collation);
                 alteration.plan_constraints(Scope { session, tables: &tables })?;
                 alteration.choose_method()?;
                 alteration.steps()?;
@@ -48,7 +48,7 @@ impl Database {
             Define::Program(definition) => {
                 if let ProgramDefinition::Create { mut program, table, .. } = *definition {
                     program.database_collation =
-                        twofold_expr::collator::name(session.database_collation.into()).to_owned();
+                        twofold_expr::collation::name(session.database_collation.into()).to_owned();
                     for statement in &Program::compile(Arc::new(program), table)?.statements {
                         _ = self.bind(statement, &[], session);
                     }

@@ -7,7 +7,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use crate::{
     bind::{
@@ -65,7 +65,7 @@ pub enum Setting {
     /// A variable of the session; `None`: its default.
     Variable(String, Option<Expr>),
     /// A variable of the user, `@a`, and the collation of its value.
-    User(String, Expr, Collator),
+    User(String, Expr, Collation),
     /// SET NAMES.
     Names(String, Option<String>),
     /// SET TRANSACTION.
@@ -206,8 +206,8 @@ impl Binder<'_> {
             [name] if name.starts_with("@@") => &name[2..],
             [name] if name.starts_with('@') => {
                 let value = variable_value(self.expr(value, names)?);
-                let collator = self.collation(names.derivation(&value)?);
-                return Ok(Setting::User(name[1..].to_owned(), value, collator));
+                let collation = self.collation(names.derivation(&value)?);
+                return Ok(Setting::User(name[1..].to_owned(), value, collation));
             }
             [name] if scope == Some(&ast::ContextModifier::Global) => &format!("global.{name}"),
             [name] => name,

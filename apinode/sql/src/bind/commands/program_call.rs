@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::SqlError,
     expression::{Unary, named_function::NamedFunction, tree::Expr},
     types::SqlType,
@@ -201,7 +201,7 @@ impl<'a> Binder<'a> {
                     self.assign_to(
                         target,
                         Expr::Column(at, if is_number { SqlType::BIGINT } else { SqlType::Varchar(512) }),
-                        Derivation::Implicit(Collation::Mb3GeneralCi.into()),
+                        Derivation::Implicit(Collation::Mb3GeneralCi),
                     )
                 };
                 Ok(Statement::Diagnostics(Box::new(Diagnostics {

@@ -7,12 +7,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator,
+    collation,
     error::{SqlError, codes},
     expression::Level,
 };
 use twofold_proto::{
-    Durability, catalog::TableDef, collation::Collator, constraint::Constraints, disk_table::Storage,
+    Durability, catalog::TableDef, collation::Collation, constraint::Constraints, disk_table::Storage,
     format::ClusterVersion, schema::Schema,
 };
 
@@ -81,11 +81,11 @@ pub struct TableAlteration {
 #[derive(Default)]
 struct Options<'c> {
     /// The new default collation.
-    collation: Option<Collator>,
+    collation: Option<Collation>,
     /// Whether that is `binary`.
     is_binary: bool,
     /// The collation of CONVERT TO.
-    converted: Option<Collator>,
+    converted: Option<Collation>,
     next_id: Option<u64>,
     comment: Option<String>,
     storage: Option<Storage>,
@@ -143,10 +143,7 @@ impl Binder<'_> {
                     return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
                 }
                 let collation = self.table_options(&name, options)?.charset.resolve(self.session)?;
-                Ok(Define::AlterDatabase {
-                    collation: collation.map(|own| self.note_database_collator(own)),
-                    name,
-                })
+                Ok(Define::AlterDatabase { collation, name })
             }
             Alter::Optimize(names) => {
                 let table = |name| {
@@ -317,7 +314,7 @@ impl Binder<'_> {
             self.table_options(&table.table, list)?;
         let default = charset.resolve_or_binary(self.session)?;
         options.is_binary = converted.is_none() && charset.is_binary();
-        if let (Some(one), Some(other)) = (converted.map(collator::charset), default.map(collator::charset))
+        if let (Some(one), Some(other)) = (converted.map(collation::charset), default.map(collation::charset))
             && one != other
         {
             let text = format!(

@@ -4,14 +4,14 @@
 
 use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::{
-    collator,
+    collation,
     declared::Declared,
     error::{SqlError, codes},
     types::SqlType,
 };
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
-    collation::Collator,
+    collation::Collation,
     schema::ColumnType,
     value::Value,
 };
@@ -53,21 +53,21 @@ pub(super) fn as_new(column: &ColumnDef) -> ColumnDef {
 }
 
 /// CONVERT TO CHARACTER SET. As in MySQL, a TEXT column grows if it could not otherwise hold as many characters.
-fn convert(column: &mut ColumnDef, collation: Collator) {
+fn convert(column: &mut ColumnDef, collation: Collation) {
     let sql_type = SqlType::of(column);
     if !sql_type.is_text() || sql_type == SqlType::Json {
         return;
     }
     if let SqlType::Text(bytes) = sql_type {
-        let width = |collation| u64::from(collator::charset(collation).char_bytes);
-        let needed = u64::from(bytes) / width(column.collator) * width(collation);
+        let width = |collation| u64::from(collation::charset(collation).char_bytes);
+        let needed = u64::from(bytes) / width(column.collation) * width(collation);
         let size =
             [0xff, 0xffff, 0xff_ffff].into_iter().find(|size| u64::from(*size) >= needed.max(bytes.into()));
         let grown = SqlType::Text(size.unwrap_or(u32::MAX));
         column.declared_type = Declared::new(grown).declared_type(Vec::new());
         column.column_type = grown.column_type();
     }
-    column.collator = collation;
+    column.collation = collation;
 }
 
 impl<'c> DraftColumns<'c> {
@@ -200,7 +200,7 @@ impl<'c> DraftColumns<'c> {
     pub fn bind(
         &self,
         binder: &Binder<'_>,
-        converted: Option<Collator>,
+        converted: Option<Collation>,
         columns: &mut Columns,
     ) -> Result<(), SqlError> {
         for Draft { name, origin, edit } in &self.list {
@@ -216,7 +216,7 @@ impl<'c> DraftColumns<'c> {
             };
             // Partitioning is declared again.
             column.is_spread = false;
-            converted.into_iter().for_each(|collation| convert(&mut column, collation));
+            converted.into_iter().for_each(|collation| convert(&mut column, columns.variant_of(collation)));
             if let Edit::SetDefault(default) = edit {
                 binder.set_default(&mut column, *default)?;
                 // SQL treats the Boolean type of other frontends as TINYINT(1).

@@ -275,7 +275,7 @@ impl TableAlteration {
         let refusal = |columns: &[u16], key: &ForeignKey| {
             let changed = self.new.columns.iter().zip(&self.origins).find_map(|(new, origin)| {
                 let old = self.old.column(origin.filter(|origin| columns.contains(origin))?);
-                (!keeps_meaning(old, new) || old.collator != new.collator).then_some(&old.name)
+                (!keeps_meaning(old, new) || old.collation != new.collation).then_some(&old.name)
             })?;
             Some(format!("Cannot change column '{changed}': used in a foreign key constraint '{}'", key.name))
         };

@@ -1,7 +1,7 @@
 //! Decides whether an ALTER TABLE that a MySQL server has run gives the same rows here.
 
 use twofold_expr::{
-    collator,
+    collation,
     declared::{Computed, Declared},
     temporal,
     types::SqlType,
@@ -32,7 +32,7 @@ impl TableAlteration {
 
 fn is_kept(old: &ColumnDef, new: &ColumnDef, is_strict: bool) -> bool {
     let (from, to) = (Declared::of(old), Declared::of(new));
-    let is_same_charset = collator::charset(old.collator) == collator::charset(new.collator);
+    let is_same_charset = collation::charset(old.collation) == collation::charset(new.collation);
     // Even a strict server replaces NULL in a TIMESTAMP.
     let loses_nulls = old.nullable && !new.nullable;
     if loses_nulls && (!is_strict || matches!(to.sql_type, SqlType::Timestamp(_)))

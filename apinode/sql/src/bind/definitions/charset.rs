@@ -1,12 +1,12 @@
 //! CHARACTER SET and COLLATE clauses of definitions, and the default collation of a table.
 
 use twofold_expr::{
-    collation, collator,
+    collation,
     error::{SqlError, codes},
 };
 use twofold_proto::{
     catalog::{ColumnDef, DefaultCollation, TableDef},
-    collation::Collator,
+    collation::Collation,
     schema::ColumnType,
 };
 
@@ -30,27 +30,27 @@ impl CharsetClauses {
     }
 
     /// The text collation that the clauses select; `None` if there are no clauses.
-    pub fn resolve(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
-        self.named()?.map(|collation| session.check_collator(collation)).transpose()
+    pub fn resolve(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
+        self.named()?.map(|collation| session.check_collation(collation)).transpose()
     }
 
     /// Like [`CharsetClauses::resolve`], for a table or a column. Under `binary`, an ENUM compares by code point.
-    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collator>, SqlError> {
-        if self.is_binary() { Ok(Some(Collator::BINARY)) } else { self.resolve(session) }
+    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
+        if self.is_binary() { Ok(Some(Collation::Binary)) } else { self.resolve(session) }
     }
 
-    fn named(&self) -> Result<Option<Collator>, SqlError> {
+    fn named(&self) -> Result<Option<Collation>, SqlError> {
         let charset =
             self.charset.as_deref().map(|name| collation::charset_by_name(&unquoted(name))).transpose()?;
         let Some(name) = self.collation.as_deref().map(unquoted) else {
-            return Ok(charset.map(|charset| charset.default.into()));
+            return Ok(charset.map(|charset| charset.default));
         };
         if name == BINARY {
             return Err(SqlError::not_supported("collation binary for a database or CONVERT TO"));
         }
-        let found = collator::by_name(&name)?;
+        let found = collation::by_name(&name)?;
         match charset {
-            Some(charset) if charset != collator::charset(found) => {
+            Some(charset) if charset != collation::charset(found) => {
                 let text = format!("COLLATION '{name}' is not valid for CHARACTER SET '{}'", charset.name);
                 Err(SqlError::new(codes::COLLATION_CHARSET_MISMATCH, text))
             }
@@ -64,20 +64,21 @@ fn unquoted(name: &str) -> String {
 }
 
 /// The default collation that a table's options name.
-pub(super) fn recorded_default(table: &TableDef) -> Option<Collator> {
+pub(super) fn recorded_default(table: &TableDef) -> Option<Collation> {
     let Some(DefaultCollation::Named(name)) = &table.default_collation else { return None };
-    collator::by_name(name).ok()
+    collation::by_name(name).ok()
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
-pub(super) fn default_collation(table: &TableDef) -> Option<Collator> {
+pub(super) fn default_collation(table: &TableDef) -> Option<Collation> {
     let is_text = |column: &&ColumnDef| matches!(column.column_type, ColumnType::Text { .. });
-    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collator))
+    recorded_default(table)
+        .or_else(|| table.columns.iter().find(is_text).map(|column| column.collation.as_named()))
 }
 
 /// Records the default collation of a new table.
-pub(super) fn record_default(table: &mut TableDef, default: Collator) {
-    table.default_collation = Some(DefaultCollation::Named(collator::name(default).into()));
+pub(super) fn record_default(table: &mut TableDef, default: Collation) {
+    table.default_collation = Some(DefaultCollation::Named(collation::name(default).into()));
 }
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
@@ -92,16 +93,16 @@ pub(super) fn record_binary(table: &mut TableDef) {
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
 /// `_bin` collation so far, gets that of the database's character set.
-pub(crate) fn inherit_collator(columns: &mut [ColumnDef], inherits: &[u16], of_database: Collator) {
+pub(crate) fn inherit_collation(columns: &mut [ColumnDef], inherits: &[u16], of_database: Collation) {
     for &position in inherits {
         let column = &mut columns[usize::from(position)];
-        let is_binary = column.collator.is_by_code_point();
-        column.collator = if is_binary { collator::binary_of(of_database) } else { of_database };
+        let is_binary = column.collation.is_by_code_point();
+        column.collation = if is_binary { collation::binary_of(of_database) } else { of_database };
     }
 }
 
 /// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.
-pub fn settle_default(table: &mut TableDef, of_database: Collator) {
+pub fn settle_default(table: &mut TableDef, of_database: Collation) {
     if is_binary_table(table) {
         return;
     }

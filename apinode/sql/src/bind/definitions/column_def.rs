@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::{
     budget::Kept,
-    collation, collator, decimal,
+    collation, decimal,
     declared::{Computed, Declared, NumberFormat},
     error::{SqlError, codes},
     expression::{store::stored_value, tree::Expr},
@@ -15,7 +15,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, Generated},
-    collation::Collator,
+    collation::Collation,
     format::ClusterVersion,
     value::Value,
 };
@@ -53,11 +53,13 @@ pub(in crate::bind) struct Columns {
     /// Whether the table is in the database of tables that other frontends create.
     pub is_native: bool,
     /// The table's default collation, if it specifies one.
-    pub collation: Option<Collator>,
+    pub collation: Option<Collation>,
     /// Whether that default is `binary`.
     pub is_binary: bool,
     /// Stands in for the collation of the database until that is read. It has the same character set, if that is known.
-    pub presumed: Option<Collator>,
+    pub presumed: Option<Collation>,
+    /// Whether the database keeps [`Collation::ContractingAiCi`].
+    pub contracts: bool,
     /// The columns that take the collation of the database.
     pub inherits: Vec<u16>,
 }
@@ -66,6 +68,11 @@ impl Columns {
     /// Appends a column that needs no binding.
     pub fn adopt(&mut self, column: ColumnDef) -> Result<(), SqlError> {
         self.check_unused(&column.name).map(|()| self.list.push(column))
+    }
+
+    /// The variant of a collation that a new column gets.
+    pub fn variant_of(&self, collation: Collation) -> Collation {
+        if self.contracts { collation.contracting() } else { collation.as_named() }
     }
 
     fn check_unused(&self, name: &str) -> Result<(), SqlError> {
@@ -88,8 +95,14 @@ impl Binder<'_> {
     /// An empty definition of a table in this database.
     pub(in crate::bind) fn columns_in(&self, database: &str) -> Columns {
         let is_current = self.session.database.as_deref() == Some(database);
-        let presumed = is_current.then(|| collator::charset(self.session.database_collator()).default.into());
-        Columns { is_native: database == crate::session::OWN_DATABASE, presumed, ..Columns::default() }
+        let presumed = is_current.then(|| collation::charset(self.session.database_collation).default);
+        let contracts = self.session.collation_in(Some(database), Collation::AiCi) != Collation::AiCi;
+        Columns {
+            is_native: database == crate::session::OWN_DATABASE,
+            presumed,
+            contracts,
+            ..Columns::default()
+        }
     }
 
     /// Appends a column. [`Binder::assemble`] checks its expression and AUTO_INCREMENT once the table is complete.
@@ -104,7 +117,7 @@ impl Binder<'_> {
         let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
         let own = clauses.resolve_or_binary(self.session)?;
         let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
-        let fallback = columns.collation.or(columns.presumed).unwrap_or(collator::DEFAULT);
+        let fallback = columns.collation.or(columns.presumed).unwrap_or(collation::DEFAULT);
         let char_bytes = if is_binary { 1 } else { own.unwrap_or(fallback).repertoire().char_bytes() };
         let type_name = self.lenient_type(definition, columns.is_native, char_bytes);
         let declared = type_name.declared(name, columns.is_native, char_bytes)?;
@@ -159,9 +172,9 @@ impl Binder<'_> {
             if own.or(columns.collation).is_none() {
                 columns.inherits.push(columns.list.len() as u16);
             }
-            column.collator = own.unwrap_or(fallback);
+            column.collation = columns.variant_of(own.unwrap_or(fallback));
             if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
-                column.collator = collator::binary_of(column.collator);
+                column.collation = collation::binary_of(column.collation);
             }
         }
         for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
@@ -358,7 +371,7 @@ pub(crate) fn check_values(columns: &[ColumnDef]) -> Result<(), SqlError> {
         let mut known = BTreeMap::new();
         for member in column.members() {
             collation::check_characters(member, column, 1)?;
-            if let Some(first) = known.insert(column.collator.sort_key(member), member) {
+            if let Some(first) = known.insert(column.collation.sort_key(member), member) {
                 let kind = if Declared::of(column).is_set { "SET" } else { "ENUM" };
                 let text = format!("Column '{}' has duplicated value '{first}' in {kind}", column.name);
                 return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));

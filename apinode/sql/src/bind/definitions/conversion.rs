@@ -59,7 +59,7 @@ impl Binder<'_> {
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
             let (before, after) = (old.schema.column(source), new.schema.column(to));
             let is_unchanged = old.sql_type(source) == new.sql_type(to)
-                && (before.column_type, before.collator) == (after.column_type, after.collator)
+                && (before.column_type, before.collation) == (after.column_type, after.collation)
                 && (old.columns[source].format, old.columns[source].is_set)
                     == (new.columns[to].format, new.columns[to].is_set)
                 && geometry(before) == geometry(after)
@@ -96,8 +96,8 @@ impl Binder<'_> {
             new.schema.def().columns.iter().enumerate().filter(|(_, it)| it.generated.is_some())
         {
             let is_same_column = |before: &ColumnDef| {
-                (&before.name, &before.generated, &before.declared_type, before.collator)
-                    == (&after.name, &after.generated, &after.declared_type, after.collator)
+                (&before.name, &before.generated, &before.declared_type, before.collation)
+                    == (&after.name, &after.generated, &after.declared_type, after.collation)
                     && (after.nullable || !before.nullable)
             };
             let Some(source) = old.schema.def().columns.iter().position(is_same_column) else { continue };

@@ -97,7 +97,7 @@ pub(in crate::bind) fn bare_copy(origin: &ColumnDef) -> ColumnDef {
             known if known.is_sql() => known.clone(),
             _ => Declared::of(origin).declared_type(Vec::new()),
         },
-        collator: origin.collator,
+        collation: origin.collation,
         default: origin.default.clone(),
         comment: origin.comment.clone(),
         ..ColumnDef::new("", origin.column_type)
@@ -186,7 +186,11 @@ impl Binder<'_> {
         let source = self.table_of(source, None)?.schema;
         let source_def = source.def();
         let is_copied = |index: &&IndexDef| index.is_public() && index.role != IndexRole::Replacement;
-        let columns = source_def.columns.iter().map(as_new).collect();
+        let copy = |column: &ColumnDef| ColumnDef {
+            collation: self.session.collation_in(Some(&name.database), column.collation),
+            ..as_new(column)
+        };
+        let columns = source_def.columns.iter().map(copy).collect();
         let mut table = TableDef {
             id: source.id,
             distribution_key: source.distribution_key.clone(),
@@ -300,7 +304,7 @@ impl Binder<'_> {
                     column.declared_type = crate::bind::expressions::geometry::type_of(&output.expr);
                 }
                 if sql_type.is_text() && sql_type != SqlType::Json {
-                    column.collator = self.collation(output.derivation);
+                    column.collation = self.collation(output.derivation);
                 }
                 (column, !result.nullable && !sql_type.is_long() && !sql_type.is_temporal())
             }

@@ -2,7 +2,7 @@
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator,
+    collation,
     declared::Declared,
     error::{SqlError, codes},
     types::SqlType,
@@ -10,7 +10,7 @@ use twofold_expr::{
 use twofold_proto::{
     Durability,
     catalog::{ColumnDef, Purpose, TableComment, TableDef},
-    collation::{Collation, Collator},
+    collation::Collation,
     disk_table::Storage,
     eviction::EVICT_LRU,
     format::ClusterVersion,
@@ -231,17 +231,11 @@ impl Binder<'_> {
         }
     }
 
-    /// Records a database's new collation, and returns its base.
-    pub(super) fn note_database_collator(&self, collator: Collator) -> Collation {
-        self.extras.borrow_mut().database_collator = collator;
-        collator.base()
-    }
-
     fn create_database(
         &self,
         name: String,
         if_not_exists: bool,
-        collation: Option<Collator>,
+        collation: Option<Collation>,
     ) -> Result<Define, SqlError> {
         // A dump of all databases begins with this statement, which changes nothing.
         if !(if_not_exists && name == "mysql") {
@@ -252,7 +246,7 @@ impl Binder<'_> {
         if name.contains('.') {
             return Err(SqlError::not_supported(format_args!("a dot in database name {name}")));
         }
-        let collation = self.note_database_collator(collation.unwrap_or(collator::DEFAULT));
+        let collation = collation.unwrap_or(collation::DEFAULT);
         Ok(Define::CreateDatabase { name, if_not_exists, collation })
     }
 

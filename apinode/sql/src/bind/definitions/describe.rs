@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_expr::{
-    collator,
+    collation,
     declared::{Computed, Declared, type_text},
     time_zone::TimeZone,
     types::SqlType,
@@ -11,7 +11,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
-    collation::Collator,
+    collation::Collation,
     schema::{Column, ColumnType, Schema},
     search::Method,
     value::Value,
@@ -28,13 +28,13 @@ pub(crate) fn shown_comment(table: &TableDef) -> &str {
 }
 
 /// A table's default collation.
-pub(crate) fn table_collator(table: &TableDef) -> Collator {
-    default_collation(table).unwrap_or(collator::DEFAULT)
+pub(crate) fn table_collation(table: &TableDef) -> Collation {
+    default_collation(table).unwrap_or(collation::DEFAULT)
 }
 
 /// The name of that collation, or `binary`.
 pub(crate) fn default_collation_name(table: &TableDef) -> &'static str {
-    if is_binary_table(table) { BINARY } else { collator::name(table_collator(table)) }
+    if is_binary_table(table) { BINARY } else { collation::name(table_collation(table)) }
 }
 
 /// CURRENT_TIMESTAMP at a column's precision.

@@ -17,13 +17,13 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, Generated},
-    collation::{Collation, Collator},
+    collation::Collation,
     format::ClusterVersion,
     schema::Schema,
 };
 
 use super::{
-    charset::inherit_collator,
+    charset::inherit_collation,
     check_text,
     column_def::Columns,
     create_from::stored_type,
@@ -141,7 +141,7 @@ impl Binder<'_> {
         };
         // The database's collation is applied later. An expression inherits it if its own changes with it.
         let mut varied = columns.list.clone();
-        inherit_collator(&mut varied, &columns.inherits, Collation::GeneralCi.into());
+        inherit_collation(&mut varied, &columns.inherits, Collation::GeneralCi);
         let (table, varied) = (bind(columns.list.clone())?, bind(varied).ok());
         for (number, (index, text)) in wanted.into_iter().enumerate() {
             let (expr, collation) = self.key_part(&table, &index, &text)?;
@@ -159,7 +159,7 @@ impl Binder<'_> {
                 ..sql_type.column(format!("!index!{number}"))
             };
             if sql_type.is_text() {
-                column.collator = collation;
+                column.collation = columns.variant_of(collation);
                 let other = varied.as_ref().and_then(|varied| self.key_part(varied, &index, &text).ok());
                 if other.is_some_and(|(_, other)| other != collation) {
                     columns.inherits.push(columns.list.len() as u16);
@@ -176,7 +176,7 @@ impl Binder<'_> {
         table: &BoundTable,
         index: &str,
         text: &str,
-    ) -> Result<(Expr, Collator), SqlError> {
+    ) -> Result<(Expr, Collation), SqlError> {
         let session = self.session.with_defaults();
         let (parsed, expr) = parse_expression(text)?;
         let binder = Binder::new(self.tables, &session, self.now, &parsed);

@@ -76,7 +76,7 @@ fn is_exchangeable(one: &Schema, other: &Schema) -> bool {
                 column.name.to_lowercase(),
                 type_text(column),
                 column.nullable,
-                column.collator,
+                column.collation,
                 column.generated.clone(),
             )
         });

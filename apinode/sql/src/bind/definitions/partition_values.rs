@@ -134,7 +134,8 @@ fn comparable(value: Datum, column: Option<&ColumnDef>, session: &Session) -> Re
             if context.warnings.borrow().count == 0
                 && sql_type.is_integer() == value.as_bytes().is_none() =>
         {
-            Ok(Datum::from_column(stored.borrowed(), column.column_type, sql_type).folded_by(column.collator))
+            Ok(Datum::from_column(stored.borrowed(), column.column_type, sql_type)
+                .folded_by(column.collation))
         }
         _ => Err(SqlError::new(
             codes::PARTITION_VALUE_TYPE,

@@ -114,7 +114,7 @@ impl Inspector<'_> {
                     SqlType::Text(_) | SqlType::Blob(_) | SqlType::Json => return None,
                     SqlType::Char(length) | SqlType::Varchar(length) => {
                         let column = &self.table.columns[usize::from(*self.columns.last()?)];
-                        let charset = twofold_expr::collator::charset(column.collator).name;
+                        let charset = twofold_expr::collation::charset(column.collation).name;
                         length
                             * twofold_expr::charset::Charset::from_name(charset)
                                 .map_or(4, |it| it.char_bytes())

@@ -64,7 +64,7 @@ fn check_text(column: &ColumnDef, first: &ColumnDef) -> Result<(), SqlError> {
             codes::GENERATED_UNSUPPORTED,
             "'Fulltext index on virtual generated column' is not supported for generated columns.".to_owned(),
         ),
-        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_) if column.collator == first.collator => {
+        SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Text(_) if column.collation == first.collation => {
             return Ok(());
         }
         _ => (

@@ -1,14 +1,14 @@
 //! SHOW CREATE TABLE, in parts that keep the definitions from which they were printed.
 
 use twofold_expr::{
-    collator,
+    collation,
     declared::{Declared, type_text},
     types::SqlType,
     value::Datum,
 };
 use twofold_proto::{
     catalog::{ColumnDef, IndexDef, IndexMethod, TableDef},
-    collation::Collator,
+    collation::Collation,
     constraint::{Check, CheckState, Constraints, ForeignKey},
     search::{Method, vector::Metric, words::Parser},
 };
@@ -18,7 +18,7 @@ use super::{
     constraint::published,
     describe::{
         current_timestamp, default_text, search_kind, shown_comment, shown_expression, storage,
-        table_collator,
+        table_collation,
     },
 };
 use crate::{
@@ -38,7 +38,7 @@ pub struct TableText<'t> {
     /// The default character set and collation, the comment and the TTL.
     pub options: String,
     /// The default collation.
-    pub collator: Collator,
+    pub collation: Collation,
     /// Whether `options` has a comment.
     pub has_comment: bool,
     /// PARTITION BY. Logical partitions take a line each.
@@ -103,7 +103,7 @@ impl<'t> TableText<'t> {
             keys: keys.map(|index| KeyText::new(table, index)).collect(),
             constraints: constraints.map(|def| ConstraintText::new(&table.name, def)).collect(),
             options: options(table),
-            collator: table_collator(table),
+            collation: table_collation(table),
             has_comment: !shown_comment(table).is_empty(),
             partitioning: partitioning(table),
         }
@@ -144,21 +144,22 @@ pub fn create_statement(
 
 impl<'t> ColumnText<'t> {
     fn new(table: &'t TableDef, position: u16) -> ColumnText<'t> {
-        let (column, default) = (table.column(position), table_collator(table));
+        let (column, default) = (table.column(position), table_collation(table));
         let declared = Declared::of(column);
         let mut line = format!("{} {}", quoted(&column.name), escaped(&type_text(column)));
         let mut names_collation = false;
         if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
-            let charset = collator::charset(column.collator);
+            let charset = collation::charset(column.collation);
             // Without a clause, it would become a binary string.
-            let differs = column.collator != default
+            let differs = column.collation.as_named() != default
                 || is_binary_table(table) && !matches!(declared.sql_type, SqlType::Enum(_));
             if differs {
                 line += &format!(" CHARACTER SET {}", charset.name);
             }
-            names_collation = differs || column.collator != charset.default.into() && !is_binary_table(table);
+            names_collation =
+                differs || column.collation.as_named() != charset.default && !is_binary_table(table);
             if names_collation {
-                line += &format!(" COLLATE {}", collator::name(column.collator));
+                line += &format!(" COLLATE {}", collation::name(column.collation));
             }
         }
         let now = current_timestamp(declared.sql_type);
@@ -293,11 +294,11 @@ fn key_definition(table: &TableDef, index: Option<&IndexDef>, columns: &[u16]) -
 }
 
 fn options(table: &TableDef) -> String {
-    let (default, is_binary) = (table_collator(table), is_binary_table(table));
-    let charset = collator::charset(default);
+    let (default, is_binary) = (table_collation(table), is_binary_table(table));
+    let charset = collation::charset(default);
     let mut options = format!("DEFAULT CHARSET={}", if is_binary { BINARY } else { charset.name });
-    if (default != charset.default.into() || default == collator::DEFAULT) && !is_binary {
-        options += &format!(" COLLATE={}", collator::name(default));
+    if (default != charset.default || default == collation::DEFAULT) && !is_binary {
+        options += &format!(" COLLATE={}", collation::name(default));
     }
     let comment = shown_comment(table);
     if !comment.is_empty() {

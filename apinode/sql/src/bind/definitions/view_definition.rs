@@ -9,7 +9,7 @@ use std::{
 };
 
 use sqlparser::ast;
-use twofold_expr::{collator, expression::tree::Expr};
+use twofold_expr::{collation, expression::tree::Expr};
 use twofold_proto::sql_view::SqlView;
 
 use super::{
@@ -81,7 +81,7 @@ impl Resolved {
     }
 
     fn print(&self, view: &SqlView, labels: &[String], style: Style<'_>) -> Option<String> {
-        let has_default_collation = view.collation == collator::name(collator::DEFAULT);
+        let has_default_collation = view.collation == collation::name(collation::DEFAULT);
         ViewText { parsed: &self.parsed, meanings: &self.meanings, style, has_default_collation }
             .print(labels)
     }
@@ -193,7 +193,7 @@ impl Binder<'_> {
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(at, (_, sql_type))| (*sql_type, of.made.derivation(at).collator(session.collator())))
+                .map(|(at, (_, sql_type))| (*sql_type, of.made.derivation(at).collation(session.collation())))
                 .collect()
         };
         let qualified = |of: &Resolved| of.print(view, &labels, Style::Statement(None));

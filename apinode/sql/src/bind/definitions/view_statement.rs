@@ -2,7 +2,7 @@
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator,
+    collation,
     error::{SqlError, codes},
 };
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
@@ -58,8 +58,8 @@ impl Binder<'_> {
             lists_columns: !definition.columns.is_empty(),
             collation: self
                 .session
-                .check_collator(connection.collator())
-                .map_or(collator::name(self.session.collator()), |_| connection.name)
+                .check_collation(connection.collation)
+                .map_or(collation::name(self.session.collation()), |_| connection.name)
                 .to_owned(),
             algorithm: algorithm.unwrap_or("UNDEFINED").to_owned(),
             definer_user: definer.user,

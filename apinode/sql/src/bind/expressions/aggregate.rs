@@ -10,7 +10,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::names::{AGGREGATES, GROUPINGS, Names, ORDER_BY};
 use crate::bind::{
@@ -27,6 +27,8 @@ pub(in crate::bind) fn misplaced_aggregate() -> SqlError {
 
 /// The aggregates of a query that an equal one can share. Searching all would take quadratic time.
 const SHARED_MAX: usize = 512;
+/// The same within the select list, where sharing only saves work.
+const SHARED_IN_LIST_MAX: usize = 32;
 
 impl Binder<'_> {
     /// A call of an aggregate without OVER.
@@ -58,8 +60,9 @@ impl Binder<'_> {
         let (level, aggregate) = owner(aggregate, levels)?.ok_or_else(misplaced_aggregate)?;
         let sql_type = aggregate.sql_type(&[]);
         let mut aggregates = levels[level].aggregates.ok_or_else(misplaced_aggregate)?.borrow_mut();
+        let shared = if levels[level].clause == "field list" { SHARED_IN_LIST_MAX } else { SHARED_MAX };
         let index =
-            aggregates.iter().take(SHARED_MAX).position(|known| *known == aggregate).unwrap_or_else(|| {
+            aggregates.iter().take(shared).position(|known| *known == aggregate).unwrap_or_else(|| {
                 aggregates.push(aggregate);
                 aggregates.len() - 1
             });
@@ -96,7 +99,7 @@ impl Binder<'_> {
                 kind,
                 argument: None,
                 distinct,
-                collation: Collator::BINARY,
+                collation: Collation::Binary,
                 concat: None,
             });
         }

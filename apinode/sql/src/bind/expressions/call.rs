@@ -4,7 +4,7 @@ use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     aggregate::AggregateKind,
     charset::Charset,
-    collator::{self, Derivation},
+    collation::{self, Derivation},
     error::{SqlError, codes},
     expression::{
         Binary, Conversion, Function, Unary,
@@ -265,7 +265,7 @@ impl Binder<'_> {
             }
             Function::JsonSearch => {
                 // The strings of a document are binary, whichever text it was parsed from. Only the pattern can override that.
-                let strings = Derivation::Coercible(Some(Collation::PaddedBinary.into()));
+                let strings = Derivation::Coercible(Some(Collation::PaddedBinary));
                 Some(self.collation(strings.and(names.derivation(&converted[2])?)?))
             }
             _ => Some(self.collation_of(strings_of(function, &converted), names)?.unwrap_or_default()),
@@ -384,9 +384,9 @@ impl Binder<'_> {
             ),
             (_, Derivation::Ignorable) => "binary".into(),
             ("charset", Derivation::LITERAL) => connection.charset.name().into(),
-            ("charset", _) => collator::charset(self.collation(coercibility)).name.into(),
+            ("charset", _) => collation::charset(self.collation(coercibility)).name.into(),
             (_, Derivation::LITERAL) => connection.name.into(),
-            _ => collator::name(self.collation(coercibility)).into(),
+            _ => collation::name(self.collation(coercibility)).into(),
         }))
     }
 

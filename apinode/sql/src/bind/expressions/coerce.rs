@@ -5,7 +5,7 @@
 //! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
 
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     declared::NumberFormat,
     error::SqlError,
     expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
@@ -14,7 +14,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     float_scale::{computed_format, is_float, with_decimals},
@@ -139,7 +139,7 @@ impl Names<'_> {
     }
 
     /// The operand as a key of ORDER BY.
-    pub(in crate::bind) fn sort_key(&self, expr: Expr, collation: Collator) -> Expr {
+    pub(in crate::bind) fn sort_key(&self, expr: Expr, collation: Collation) -> Expr {
         match expr.bound_type() {
             SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
             _ if let Some(number) = expr.member_number() => number,

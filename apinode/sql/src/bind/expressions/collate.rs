@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     charset::{Charset, Encoding},
-    collator::{Derivation, binary_of, illegal},
+    collation::{Derivation, binary_of, illegal},
     error::SqlError,
     expression::{
         Conversion, Function,
@@ -11,13 +11,13 @@ use twofold_expr::{
     },
     types::SqlType,
 };
-use twofold_proto::collation::{Collation, Collator, Repertoire};
+use twofold_proto::collation::{Collation, Repertoire};
 
 use super::{
-    local::result_collator,
+    local::result_collation,
     names::{AGGREGATES, Names},
     subquery::Given,
-    variable::variable_collator,
+    variable::variable_collation,
 };
 use crate::bind::{
     Binder, WINDOWS,
@@ -31,7 +31,7 @@ impl Select {
             (Expr::Column(at, _), Some(group)) => group.keys.get(*at),
             (expr, _) => Some(expr),
         };
-        !self.is_mergeable() && value.is_none_or(|value| result_collator(value).is_some())
+        !self.is_mergeable() && value.is_none_or(|value| result_collation(value).is_some())
     }
 }
 
@@ -44,14 +44,14 @@ impl Names<'_> {
         use Derivation::*;
         match expr.sql_type(&[]) {
             SqlType::Json if !matches!(expr, Expr::Collated(..)) => {
-                return Ok(Implicit(Collation::PaddedBinary.into()));
+                return Ok(Implicit(Collation::PaddedBinary));
             }
             sql_type if !sql_type.is_text() => return Ok(Ignorable),
             _ => {}
         }
         let made = match expr {
             Expr::Collated(inner, _) if inner.compares() => self.derivation(inner)?,
-            Expr::Collated(_, collator) => Explicit(*collator),
+            Expr::Collated(_, collation) => Explicit(*collation),
             Expr::Column(index, _) => self.derivation_of_column(*index)?,
             Expr::Given(index, _) => match self.frame.map(|frame| frame.given.borrow()) {
                 Some(given) => match (given.get(*index), self.frame.and_then(|frame| frame.parent)) {
@@ -64,9 +64,9 @@ impl Names<'_> {
             Expr::Case(_, cases, otherwise) => {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
-            _ if let Some(own) = variable_collator(expr) => UserVariable(own),
+            _ if let Some(own) = variable_collation(expr) => UserVariable(own),
             Expr::Call(Function::Assign, arguments) => self.of_all(arguments.get(1))?,
-            _ if let Some(own) = result_collator(expr) => Coercible(Some(own)),
+            _ if let Some(own) = result_collation(expr) => Coercible(Some(own)),
             // A variable of a stored program.
             Expr::Convert(inner, Conversion::Declare(_)) if matches!(**inner, Expr::Collated(..)) => {
                 Implicit(inner.split_collated().1)
@@ -74,11 +74,11 @@ impl Names<'_> {
             Expr::Convert(inner, _) => self.derivation(inner)?,
             Expr::Call(Function::Recode, arguments) => {
                 let charset = arguments.get(1).and_then(Expr::literal_value).unwrap_or_default().text();
-                Implicit(Encoding::from(Charset::from_name(&charset).unwrap_or_default()).collator())
+                Implicit(Encoding::from(Charset::from_name(&charset).unwrap_or_default()).collation)
             }
             Expr::Call(function, arguments) => match function.strings() {
                 Strings::Connection | Strings::Binary => Derivation::LITERAL,
-                Strings::Json => Coercible(Some(Collation::PaddedBinary.into())),
+                Strings::Json => Coercible(Some(Collation::PaddedBinary)),
                 Strings::First => self.of_all(arguments.first())?,
                 Strings::All => self.of_all(strings_of(*function, arguments))?,
             },
@@ -143,15 +143,15 @@ impl Names<'_> {
 
 impl Binder<'_> {
     /// By what a value compares with others like it.
-    pub(in crate::bind) fn collation(&self, derivation: Derivation) -> Collator {
-        derivation.collator(self.session.collator())
+    pub(in crate::bind) fn collation(&self, derivation: Derivation) -> Collation {
+        self.session.collation_for_cluster(derivation.collation(self.session.collation()))
     }
 
     /// Keeps the columns of a system view case-insensitive where the connection's literals are not.
     pub(in crate::bind) fn with_system_collation(&self, mut source: Source) -> Source {
-        if self.session.collator().is_case_sensitive() && source.is_mysql_system_table() {
+        if self.session.collation().is_case_sensitive() && source.is_mysql_system_table() {
             let of_column = |at| match source.derivation(at) {
-                Derivation::LITERAL => Derivation::Implicit(Collation::Mb3GeneralCi.into()),
+                Derivation::LITERAL => Derivation::Implicit(Collation::Mb3GeneralCi),
                 other => other,
             };
             source.derivations = (0..source.width()).map(of_column).collect();
@@ -167,15 +167,15 @@ impl Binder<'_> {
         }
     }
 
-    fn recorded_for_literals(&self) -> Option<Collator> {
-        let own = self.session.collator();
-        if matches!(own, Collator::Basic(_)) && !self.within.is_some_and(|within| within.changes_collation) {
+    fn recorded_for_literals(&self) -> Option<Collation> {
+        let own = self.session.collation();
+        if !self.within.is_some_and(|within| within.changes_collation) {
             None
         } else if own.repertoire() == Repertoire::Unicode {
             Some(own)
         } else {
             // Text is not narrowed to the view's character set, whose collations equate all characters outside it.
-            own.is_case_sensitive().then(|| Collation::PaddedBinary.into())
+            own.is_case_sensitive().then(|| Collation::PaddedBinary)
         }
     }
 
@@ -186,7 +186,7 @@ impl Binder<'_> {
     pub(in crate::bind) fn together(
         &self,
         all: impl IntoIterator<Item = Derivation>,
-    ) -> Result<Option<Collator>, SqlError> {
+    ) -> Result<Option<Collation>, SqlError> {
         let texts = all.into_iter().filter(|one| *one != Derivation::Ignorable);
         let (count, together) = texts.fold((0, Ok(Derivation::Ignorable)), |(count, before), one| {
             (count + 1, before.and_then(|before: Derivation| before.and(one)))
@@ -206,19 +206,19 @@ impl Binder<'_> {
         &self,
         operands: impl IntoIterator<Item = &'e Expr>,
         names: &Names<'_>,
-    ) -> Result<Option<Collator>, SqlError> {
+    ) -> Result<Option<Collation>, SqlError> {
         let (mut all, mut has_connection_text, mut declared) = (Vec::new(), false, None);
         for operand in operands {
             let derivation = names.derivation(operand)?;
             has_connection_text |= derivation == Derivation::LITERAL && names.is_connection_text(operand);
             declared =
-                declared.or(result_collator(operand).filter(|own| own.repertoire() == Repertoire::Unicode));
+                declared.or(result_collation(operand).filter(|own| own.repertoire() == Repertoire::Unicode));
             all.push(derivation);
         }
         let are_literals =
             all.iter().all(|one| matches!(one, Derivation::Coercible(_) | Derivation::Ignorable));
         Ok(self.together(all)?.map(|common| match declared {
-            _ if are_literals && has_connection_text => self.session.collator(),
+            _ if are_literals && has_connection_text => self.session.collation(),
             // MySQL refuses a conflict between a function's result and a literal.
             Some(declared) if are_literals && !common.is_by_code_point() => declared,
             _ => common,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 use twofold_expr::{
-    collator,
+    collation,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Function, Unary, tree::Expr, typing},
     sql_mode::SqlMode,
@@ -175,7 +175,7 @@ impl Binder<'_> {
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {
-                let collation = self.session.check_collator(collator::by_name(&collation.to_string())?)?;
+                let collation = self.session.check_collation(collation::by_name(&collation.to_string())?)?;
                 Ok(bind(expr)?.into_string().collated_by(Some(collation)))
             }
             Ast::TypedString(typed) => self.temporal_literal(typed),

@@ -189,7 +189,11 @@ impl Search {
 
     fn aggregate(&self, aggregate: &Aggregate, scope: &Scope<'_>) -> Option<u8> {
         let added = match aggregate.kind {
-            AggregateKind::Sum | AggregateKind::Min | AggregateKind::Max | AggregateKind::SameRow => 0,
+            AggregateKind::Sum
+            | AggregateKind::Min
+            | AggregateKind::Max
+            | AggregateKind::SameRow
+            | AggregateKind::Rank => 0,
             AggregateKind::Avg => QUOTIENT_DIGITS,
             _ => return None,
         };

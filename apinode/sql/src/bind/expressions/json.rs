@@ -14,7 +14,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collator, format::ClusterVersion, limits::VALUE_BYTES_MAX};
+use twofold_proto::{collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX};
 
 use super::{
     comparison::is_condition,
@@ -82,7 +82,7 @@ pub(in crate::bind) fn joined(item: Expr, separator: &[u8]) -> Aggregate {
         kind: AggregateKind::GroupConcat,
         argument: Some(item),
         distinct: false,
-        collation: Collator::BINARY,
+        collation: Collation::Binary,
         concat: Some(concat.into()),
     }
 }

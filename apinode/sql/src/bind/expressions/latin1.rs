@@ -6,7 +6,7 @@
 use twofold_expr::{
     budget::Kept,
     charset::Charset,
-    collator::Derivation,
+    collation::Derivation,
     error::SqlError,
     expression::{Context, Function, tree::Expr},
     value::Datum,

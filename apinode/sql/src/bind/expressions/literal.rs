@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, DataType, Expr as Ast};
 use twofold_expr::{
-    charset::Charset,
+    charset::{Charset, Encoding},
     error::{SqlError, codes},
     expression::{Conversion, string::unhex, tree::Expr},
     temporal, temporal_input,
@@ -10,7 +10,7 @@ use twofold_expr::{
     value::Datum,
 };
 
-use super::names::Names;
+use super::{local::with_coercible_collation, names::Names};
 use crate::{
     bind::{Binder, constant},
     parse::number::checked_number,
@@ -56,7 +56,8 @@ impl Binder<'_> {
             Expr::Convert(bytes, Conversion::HexLiteral { .. }) => *bytes,
             other => other,
         };
-        match (prefix.to_lowercase().as_str(), bound) {
+        let prefix = prefix.to_lowercase();
+        let literal = match (prefix.as_str(), bound) {
             ("_utf8mb4" | "_utf8" | "_utf8mb3" | "n", bound @ Expr::Constant(Datum::Text(_), _)) => Ok(bound),
             ("_utf8mb4" | "_utf8" | "_utf8mb3", Expr::Constant(Datum::Binary(bytes), _)) => {
                 let text = String::from_utf8(bytes);
@@ -69,11 +70,20 @@ impl Binder<'_> {
                     || SqlError::new(codes::NOT_UTF8, format!("Invalid {} character string", charset.name()));
                 Ok(constant(&Datum::Text(charset.decode(&bytes).ok_or_else(invalid)?.into_owned())))
             }
-            ("_binary", Expr::Constant(datum, _)) => Ok(constant(&Datum::Binary(datum.into_bytes()))),
+            ("_binary", Expr::Constant(datum, _)) => return Ok(constant(&Datum::Binary(datum.into_bytes()))),
             (other, _) => {
                 Err(SqlError::not_supported(format_args!("character set {}", other.trim_start_matches('_'))))
             }
+        }?;
+        let own =
+            Encoding::from(Charset::from_name(prefix.strip_prefix('_').unwrap_or("utf8mb3"))?).collation;
+        if own == self.session.collation().as_named() {
+            return Ok(literal);
         }
+        Ok(with_coercible_collation(
+            literal,
+            self.session.collation_in(self.session.database.as_deref(), own),
+        ))
     }
 
     /// Binds `DATE '…'`, `TIME '…'` or `TIMESTAMP '…'`, which has as many fractional digits as were written.

@@ -2,14 +2,14 @@
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::SqlError,
     expression::{Conversion, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{catalog::ColumnDef, collation::Collator};
+use twofold_proto::{catalog::ColumnDef, collation::Collation};
 
-use super::{names::Names, variable::variable_collator};
+use super::{names::Names, variable::variable_collation};
 use crate::{
     bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
     parse::{Syntax, VariableName, parse_in, text},
@@ -28,7 +28,8 @@ pub(crate) fn variable_column(
         &format!("CREATE TABLE t ({} {data_type})", text::quoted(name)),
         program.environment.sql_mode,
     )?;
-    let mut columns = Columns { collation: Some(program.database_collator), ..Columns::default() };
+    let mut columns =
+        Columns { collation: Some(program.environment.database_collation), ..Columns::default() };
     if let Syntax::Tree(tree) = &parsed.statement
         && let ast::Statement::CreateTable(create) = &**tree
         && let [definition] = &create.columns[..]
@@ -51,7 +52,7 @@ impl Variable {
     /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
     pub(in crate::bind) fn typed(&self, value: Expr) -> Expr {
         let value = value.with_declaration(self.value_type(), &self.def.declared_type);
-        let collated = value.collated_by(Some(self.def.collator));
+        let collated = value.collated_by(Some(self.def.collation));
         let shown = match self.value_type() {
             SqlType::DateTime(digits) if matches!(SqlType::of(&self.def), SqlType::Timestamp(_)) => {
                 SqlType::Timestamp(digits)
@@ -69,13 +70,20 @@ pub(crate) fn variable_slot(expr: &Expr) -> Option<usize> {
     if let Expr::Parameter(slot) = value.without_declaration() { Some(*slot) } else { None }
 }
 
-/// The collation of an expression that is the result of a stored function.
-pub(super) fn result_collator(expr: &Expr) -> Option<Collator> {
+/// Gives a literal its own collation, which yields to that of a column as the result of a stored function does.
+pub(super) fn with_coercible_collation(literal: Expr, collation: Collation) -> Expr {
+    let declared = Conversion::Declare(literal.bound_type());
+    let literal = Expr::Convert(Box::new(literal), declared);
+    Expr::Convert(Box::new(literal.collated_by(Some(collation))), declared)
+}
+
+/// The collation of an expression that is the result of a stored function, or of [`with_coercible_collation`].
+pub(super) fn result_collation(expr: &Expr) -> Option<Collation> {
     let Expr::Convert(collated, Conversion::Declare(of)) = expr else { return None };
     let is_result = of.is_text()
         && matches!(**collated, Expr::Collated(..))
         && variable_slot(expr).is_none()
-        && variable_collator(expr).is_none();
+        && variable_collation(expr).is_none();
     is_result.then(|| collated.split_collated().1)
 }
 

@@ -427,15 +427,16 @@ pub(in crate::bind) fn column_of(
     let places = |source: &Source| {
         // A stored table can have both `é` and `É`; each name then means its own column.
         let is_exact = |own: &str| own.eq_ignore_ascii_case(name);
-        let exact = name.is_ascii() || source.named_columns().any(|(_, own)| is_exact(own));
-        let named = source.named_columns().filter(|(_, own)| is_exact(own) || !exact && same_name(own, name));
+        let exact = name.is_ascii() || source.columns_like(name).any(|(_, own)| is_exact(own));
+        let named =
+            source.columns_like(name).filter(|(_, own)| is_exact(own) || !exact && same_name(own, name));
         named.map(|(column, _)| (source.offset + column, source.sql_type(column))).collect::<Vec<_>>()
     };
     let meant = sources.iter().filter(|source| source.is_meant(qualifier));
     let mut found: Vec<(usize, SqlType)> = meant.flat_map(places).collect();
     if qualifier.is_empty() {
         // Of columns that were made one only one counts.
-        found.retain(|(column, _)| star.contains(column));
+        found.retain(|(column, _)| star.get(*column) == Some(column) || star.contains(column));
     }
     match found[..] {
         [] => Ok(None),

@@ -7,7 +7,7 @@ use std::{
 
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::SqlError,
     expression::{Binary, Function, Unary, tree::Expr},
     types::SqlType,

@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{
         Function,
@@ -90,7 +90,7 @@ impl Binder<'_> {
         let (index, parser, columns) = schema.search_indexes().iter().find_map(serves).ok_or_else(|| {
             SqlError::new(codes::NO_FULLTEXT_INDEX, "Can't find FULLTEXT index matching the column list")
         })?;
-        let tokenizer = Tokenizer { parser, collation: schema.column(found[0].1).collator };
+        let tokenizer = Tokenizer { parser, collation: schema.column(found[0].1).collation };
         let syntax =
             Datum::Binary(Syntax { tokenizer, is_boolean: mode == MatchMode::Boolean }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
@@ -261,7 +261,7 @@ pub(in crate::bind) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<cr
         let column = (0..source.range().len()).find(|column| source.origin(*column).is_some_and(is_part))?;
         let value = Expr::Column(source.offset + column, source.sql_type(column));
         Some(crate::bind::tree::Order {
-            expr: value.sort_key_by(table.schema.column(at).collator),
+            expr: value.sort_key_by(table.schema.column(at).collation),
             descending: false,
         })
     });

@@ -16,7 +16,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::{
     expr::operand_columns,
@@ -50,7 +50,7 @@ pub struct Subquery {
     /// What it answers.
     pub answer: Answer,
     /// By what texts of a set compare.
-    pub collation: Collator,
+    pub collation: Collation,
     /// Whether it must run again for each row of the enclosing query, because it calls a volatile function.
     pub varies: bool,
 }
@@ -235,7 +235,7 @@ impl Binder<'_> {
         let varies = is_volatile && frame.width.get().is_some_and(|width| width > 0);
         // ON DUPLICATE KEY UPDATE has no plan that a subquery could be applied in.
         let fixed = select.given.iter().all(is_fixed) && !varies || names.new_row;
-        let mut collation = Collator::BINARY;
+        let mut collation = Collation::Binary;
         if let Some(quantified) = &mut quantified {
             self.match_subquery(&mut quantified.of, &mut select, names);
             let values = select.output[0].derivation;
@@ -243,7 +243,12 @@ impl Binder<'_> {
             collation = together.unwrap_or_default();
             quantified.collation = collation;
             // DISTINCT must keep the values that a comparison of a greater strength tells apart.
-            for own in select.distinct.iter_mut().flatten().filter(|own| own.base() == collation.base()) {
+            for own in select
+                .distinct
+                .iter_mut()
+                .flatten()
+                .filter(|own| own.is_unicode_9() && collation.is_unicode_9())
+            {
                 *own = collation;
             }
         }
@@ -285,7 +290,7 @@ impl Binder<'_> {
             };
         }
         let of = self.expr(of, names)?;
-        let quantified = Quantified { of, operator, all, collation: Collator::BINARY };
+        let quantified = Quantified { of, operator, all, collation: Collation::Binary };
         self.subquery(query, names, Answer::Set, Some(quantified))
     }
 }

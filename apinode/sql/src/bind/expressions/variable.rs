@@ -2,13 +2,13 @@
 
 use sqlparser::ast::Expr as Ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::SqlError,
     expression::{Conversion, Function, datum_type, tree::Expr, variable::UserValue},
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::names::Names;
 use crate::{
@@ -20,41 +20,41 @@ use crate::{
 const TEXT: SqlType = SqlType::Varchar(16_383);
 
 /// Gives the text of a variable its collation.
-fn collated(value: Expr, collator: Collator) -> Expr {
+fn collated(value: Expr, collation: Collation) -> Expr {
     let of = value.bound_type();
     if of.is_text() {
-        Expr::Convert(Box::new(value.collated_by(Some(collator))), Conversion::Declare(of))
+        Expr::Convert(Box::new(value.collated_by(Some(collation))), Conversion::Declare(of))
     } else {
         value
     }
 }
 
 /// The collation of an expression that [`collated`] has made.
-pub(super) fn variable_collator(expr: &Expr) -> Option<Collator> {
+pub(super) fn variable_collation(expr: &Expr) -> Option<Collation> {
     let Expr::Convert(collated, Conversion::Declare(_)) = expr else { return None };
-    let Expr::Collated(value, collator) = &**collated else { return None };
-    matches!(**value, Expr::Constant(..) | Expr::Cast(..)).then_some(*collator)
+    let Expr::Collated(value, collation) = &**collated else { return None };
+    matches!(**value, Expr::Constant(..) | Expr::Cast(..)).then_some(*collation)
 }
 
 impl Binder<'_> {
     /// `@name`. Its type and collation are those of the last assignment that was bound, or else those of its value before the statement.
     pub(super) fn user_variable(&self, name: &str) -> Result<Expr, SqlError> {
         self.volatile.set(true);
-        let (name, UserValue { value, collator }) = (name.to_lowercase(), self.session.user_value(name));
+        let (name, UserValue { value, collation }) = (name.to_lowercase(), self.session.user_value(name));
         self.count_variable_copy(value.bytes())?;
         if !self.parsed.assigned.contains(&name) {
             return Ok(match value {
                 // Unlike a literal, it stays binary beside a text column.
                 Datum::Binary(_) => Expr::Cast(Box::new(constant(&value)), SqlType::Varbinary(u32::MAX)),
-                _ => collated(constant(&value), collator),
+                _ => collated(constant(&value), collation),
             });
         }
-        let (sql_type, collator) = self
+        let (sql_type, collation) = self
             .variable_types
             .borrow()
             .get(&name)
             .copied()
-            .unwrap_or_else(|| (datum_type(&value), collator));
+            .unwrap_or_else(|| (datum_type(&value), collation));
         let read = |sql_type| {
             Expr::Call(
                 Function::Variable,
@@ -67,7 +67,7 @@ impl Binder<'_> {
             SqlType::Decimal { scale, .. } => read(SqlType::Decimal { precision: 65, scale }),
             SqlType::Float | SqlType::Double => read(SqlType::Double),
             _ if sql_type.is_binary() => Expr::Cast(Box::new(read(sql_type)), SqlType::Varbinary(u32::MAX)),
-            _ => collated(Expr::Cast(Box::new(read(TEXT)), SqlType::Varchar(u32::MAX)), collator),
+            _ => collated(Expr::Cast(Box::new(read(TEXT)), SqlType::Varchar(u32::MAX)), collation),
         })
     }
 
@@ -93,12 +93,12 @@ impl Binder<'_> {
         let name = variable.to_string()[1..].to_lowercase();
         let value = variable_value(self.expr(value, names)?);
         self.volatile.set(true);
-        let collator = match names.derivation(&value)? {
-            Derivation::Ignorable => self.session.collator(),
+        let collation = match names.derivation(&value)? {
+            Derivation::Ignorable => self.session.collation(),
             derivation => self.collation(derivation),
         };
-        self.variable_types.borrow_mut().insert(name.clone(), (value.bound_type(), collator));
-        let position = Collator::ALL.iter().position(|known| *known == collator).unwrap_or_default();
+        self.variable_types.borrow_mut().insert(name.clone(), (value.bound_type(), collation));
+        let position = Collation::ALL.iter().position(|known| *known == collation).unwrap_or_default();
         Ok(Expr::Call(
             Function::Assign,
             vec![constant(&Datum::Text(name)), value, constant(&Datum::UInt(position as u64))],

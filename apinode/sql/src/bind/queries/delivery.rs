@@ -3,7 +3,7 @@
 use sqlparser::ast;
 use twofold_expr::{
     aggregate::AggregateKind,
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{Function, tree::Expr},
     search::MATCH,

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{Binary, json::JsonTable, tree::Expr},
     types::SqlType,
@@ -12,6 +12,7 @@ use twofold_expr::{
 use twofold_proto::{collation::Collation, message::WhenLocked};
 
 use super::{
+    column_index::ColumnIndex,
     hints::index_hints,
     select::{Lock, Select},
 };
@@ -102,7 +103,7 @@ impl Made {
             What::System(table)
                 if table.is_from_mysql() && ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) =>
             {
-                return Derivation::Implicit(Collation::Mb3Binary.into());
+                return Derivation::Implicit(Collation::Mb3Binary);
             }
             _ => return Derivation::LITERAL,
         };
@@ -190,6 +191,7 @@ pub struct Source {
     pub when_locked: WhenLocked,
     /// Decides how often rows that are made here are computed.
     pub evaluation: Evaluation,
+    pub(in crate::bind) by_name: ColumnIndex,
 }
 
 impl Source {
@@ -205,6 +207,7 @@ impl Source {
             lock: Lock::None,
             when_locked: WhenLocked::Wait,
             evaluation: Evaluation::default(),
+            by_name: ColumnIndex::default(),
         }
     }
 
@@ -248,8 +251,16 @@ impl Source {
 
     /// The columns that the statement can refer to, with their names.
     pub(in crate::bind) fn named_columns(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.with_names(0..self.width())
+    }
+
+    /// Those of these columns that the statement can refer to, with their names.
+    pub(super) fn with_names(
+        &self,
+        columns: impl Iterator<Item = usize>,
+    ) -> impl Iterator<Item = (usize, &str)> {
         let is_exposed = |column: &usize| self.table().is_none_or(|table| table.exposes(*column));
-        (0..self.width()).filter(is_exposed).map(|column| (column, self.name(column)))
+        columns.filter(is_exposed).map(|column| (column, self.name(column)))
     }
 
     /// Whether a column is the hidden key of a table without a primary key.
@@ -272,7 +283,7 @@ impl Source {
     pub(crate) fn derivation(&self, column: usize) -> Derivation {
         match &self.rows {
             _ if !self.sql_type(column).is_text() => Derivation::Ignorable,
-            Rows::Table(table) => Derivation::Implicit(table.schema.column(column).collator),
+            Rows::Table(table) => Derivation::Implicit(table.schema.column(column).collation),
             Rows::Made(made) => {
                 self.derivations.get(column).copied().unwrap_or_else(|| made.derivation(column))
             }

@@ -10,7 +10,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collator;
+use twofold_proto::collation::Collation;
 
 use super::dependence::{column, determined_by};
 use crate::bind::{
@@ -168,7 +168,7 @@ impl Grouper<'_> {
             kind,
             argument: Some(expr),
             distinct: false,
-            collation: Collator::BINARY,
+            collation: Collation::Binary,
             concat: None,
         };
         let place = aggregates.iter().position(|known| *known == any).unwrap_or_else(|| {

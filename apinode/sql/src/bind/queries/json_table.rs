@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{
         Context,
@@ -66,12 +66,12 @@ impl Binder<'_> {
                     let [charset, collation] = names
                         .each_ref()
                         .map(|name| Some(name.as_ref()?.0.first()?.as_ident()?.value.clone()));
-                    let collator = CharsetClauses { charset, collation }.resolve(self.session)?;
-                    let collator =
-                        collator.filter(|own| twofold_expr::collator::charset(*own).name == "utf8mb4");
+                    let collation = CharsetClauses { charset, collation }.resolve(self.session)?;
+                    let collation =
+                        collation.filter(|own| twofold_expr::collation::charset(*own).name == "utf8mb4");
                     let other =
                         || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
-                    all.push(Derivation::Implicit(collator.ok_or_else(other)?));
+                    all.push(Derivation::Implicit(collation.ok_or_else(other)?));
                 }
                 _ => all.push(Derivation::LITERAL),
             }

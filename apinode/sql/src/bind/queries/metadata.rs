@@ -2,7 +2,7 @@
 
 use twofold_expr::{
     aggregate::AggregateKind,
-    collator::Derivation,
+    collation::Derivation,
     expression::{Binary, Conversion, Function, Unary, tree::Expr},
     types::SqlType,
     value::Datum,

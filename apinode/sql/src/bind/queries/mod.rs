@@ -1,6 +1,7 @@
 //! Queries: SELECT and its clauses, set operations, common table expressions and views.
 
 pub(super) mod checksum;
+mod column_index;
 pub(super) mod delivery;
 pub(super) mod dependence;
 pub(super) mod evaluation;

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{Code, SqlError, codes},
     expression::tree::Expr,
     group::aggregate::Aggregate,
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::{collation::Collator, operation::LockMode};
+use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     expansion::{QUERY_DEPTH, QUERY_SIZE},
@@ -69,7 +69,7 @@ pub struct Group {
     /// Rows that are equal in these are one group; without any there is one group, be there rows or not.
     pub keys: Vec<Expr>,
     /// By what these compare.
-    pub collations: Vec<Collator>,
+    pub collations: Vec<Collation>,
     /// What is made of a group.
     pub aggregates: Vec<Aggregate>,
     /// Only groups for which this holds.
@@ -105,7 +105,7 @@ pub struct Select {
     /// What is given of each.
     pub output: Vec<Output>,
     /// Equal ones once: by what their columns compare.
-    pub distinct: Option<Vec<Collator>>,
+    pub distinct: Option<Vec<Collation>>,
     /// In which order.
     pub order: Vec<Order>,
     /// How many at most.

@@ -4,12 +4,12 @@ use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{common_type, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{collation::Collator, message::WhenLocked};
+use twofold_proto::{collation::Strength, message::WhenLocked};
 
 use super::{
     from::{From, Made, Part, Rows, SetOperation, Source, What},
@@ -189,9 +189,7 @@ impl Binder<'_> {
         let made = self.with_common_types(made_of(parts));
         // MySQL also refuses UNION ALL, but release 0.1.1 accepts that for its collations.
         let is_mixed = |column| match made.derivation(column) {
-            Derivation::Mixed(a, b) => {
-                compares_rows || !matches!((a, b), (Collator::Basic(_), Collator::Basic(_)))
-            }
+            Derivation::Mixed(a, b) => compares_rows || a.strength().max(b.strength()) > Strength::Primary,
             _ => false,
         };
         if (0..made.columns.len()).any(is_mixed) {

@@ -161,7 +161,7 @@ impl<'a> Binder<'a> {
         views.count(&view)?;
         let session = self.session_for(&view)?;
         let mut within = Within { runs_as_definer: !view.invoker, ..self.enter(name, Some(&name.database)) };
-        within.changes_collation |= session.collator() != self.session.collator();
+        within.changes_collation |= session.collation() != self.session.collation();
         let bound = self.view_query(&view.query, &session, &within);
         let mut made = bound.map_err(|error| match error.code {
             codes::VIEW_RECURSIVE
@@ -352,7 +352,7 @@ impl<'a> Binder<'a> {
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let mut column = origin.map_or_else(
                 || ColumnDef {
-                    collator: self.collation(output.derivation),
+                    collation: self.collation(output.derivation),
                     ..ColumnDef::new("", sql_type.column_type())
                 },
                 bare_copy,

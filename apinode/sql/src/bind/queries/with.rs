@@ -7,7 +7,7 @@ use std::{
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{Code, SqlError, codes},
     expression::{Conversion, tree::Expr},
     types::SqlType,

@@ -1,7 +1,7 @@
 //! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
 
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     expression::{Function, store::POSITION_ZERO, tree::Expr},
     types::SqlType,
 };

@@ -3,7 +3,7 @@
 use sqlparser::ast;
 use twofold_expr::{
     charset::Charset,
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::{Context, Conversion, Level, tree::Expr},
     types::SqlType,
@@ -175,8 +175,8 @@ impl Binder<'_> {
             loader.fields.push(width + known.unwrap_or(loader.variables.len()));
             if known.is_none() {
                 let usage = if self.parsed.assigned.contains(&name) { Usage::Text } else { Usage::None };
-                self.variable_types.borrow_mut().insert(name.clone(), (TEXT, self.session.collator()));
-                loader.variables.push(Variable { name, usage, collator: self.session.collator() });
+                self.variable_types.borrow_mut().insert(name.clone(), (TEXT, self.session.collation()));
+                loader.variables.push(Variable { name, usage, collation: self.session.collation() });
             }
         }
 

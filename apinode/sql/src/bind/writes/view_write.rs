@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use sqlparser::ast;
 use twofold_expr::{
-    collator::Derivation,
+    collation::Derivation,
     error::{SqlError, codes},
     expression::tree::Expr,
 };

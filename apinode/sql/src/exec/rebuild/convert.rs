@@ -4,7 +4,7 @@
 
 use twofold_expr::{
     charset::Charset,
-    collator,
+    collation,
     declared::Declared,
     defaults::current_time,
     error::{SqlError, codes},
@@ -37,15 +37,15 @@ impl<'s> Side<'s> {
     }
 
     fn has_member(self, text: &str) -> bool {
-        self.column.members().iter().any(|member| self.column.collator.compare(member, text).is_eq())
+        self.column.members().iter().any(|member| self.column.collation.compare(member, text).is_eq())
     }
 
     /// Whether MySQL needs two bytes for the length of this VARCHAR or VARBINARY; `None` for other types.
     fn has_long_length(self) -> Option<bool> {
         match self.declared.sql_type {
-            SqlType::Varchar(chars) => {
-                Some(u64::from(chars) * u64::from(collator::charset(self.column.collator).char_bytes) > 0xff)
-            }
+            SqlType::Varchar(chars) => Some(
+                u64::from(chars) * u64::from(collation::charset(self.column.collation).char_bytes) > 0xff,
+            ),
             SqlType::Varbinary(bytes) => Some(bytes > 0xff),
             _ => None,
         }
@@ -136,8 +136,8 @@ impl Change<'_> {
         let (from, to) = (self.from, self.to);
         from.has_long_length().is_some()
             && from.has_long_length() == to.has_long_length()
-            && (from.declared.sql_type.is_binary(), from.column.collator)
-                == (to.declared.sql_type.is_binary(), to.column.collator)
+            && (from.declared.sql_type.is_binary(), from.column.collation)
+                == (to.declared.sql_type.is_binary(), to.column.collation)
     }
 
     /// Rounds a number or a time. MySQL passes it through a BIGINT.
@@ -192,8 +192,8 @@ impl Change<'_> {
                 return Ok(String::new().into());
             }
         }
-        let is_latin1 = from.is_text() && self.from.column.collator.repertoire() == Repertoire::Latin1;
-        let is_same_set = self.from.column.collator == self.to.column.collator;
+        let is_latin1 = from.is_text() && self.from.column.collation.repertoire() == Repertoire::Latin1;
+        let is_same_set = self.from.column.collation == self.to.column.collation;
         // MySQL shortens a string within its type as "truncated", where all other conversions say "too long".
         let (datum, is_cut) = match (datum, from, to) {
             (datum, _, SqlType::Json) if self.normalizes_json && from != to => {

@@ -13,7 +13,7 @@ use twofold_cluster_client::{
     scan,
 };
 use twofold_expr::{
-    collator,
+    collation,
     error::{SqlError, codes},
     expression::{Context, Level},
 };
@@ -21,7 +21,7 @@ use twofold_proto::{
     Durability,
     catalog::{ColumnDef, Purpose, TableDef},
     catalog_delta::CatalogDelta,
-    collation::Collator,
+    collation::Collation,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     key::encode_key,
@@ -41,7 +41,7 @@ use crate::{
     bind::{
         Define, TableName, check_values,
         definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
-        inherit_collator, purge_in_progress, settle_default,
+        inherit_collation, purge_in_progress, settle_default,
         table::rows,
         table_exists,
         tree::BoundTable,
@@ -147,10 +147,10 @@ async fn on_database(
     handle: &Handle,
     name: &str,
     kind: OperationKind,
-    collation: Collator,
-) -> Result<(ResultCode, Collator), SqlError> {
+    collation: Collation,
+) -> Result<(ResultCode, Collation), SqlError> {
     let schema = ensure(handle, databases_table).await?;
-    let values = [ValueRef::from(name), ValueRef::from(collator::name(collation))];
+    let values = [ValueRef::from(name), ValueRef::from(collation::name(collation))];
     let refused = |refusal: twofold_proto::result::Refusal| refusal.error(&schema, None);
     let mut key = Vec::new();
     encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
@@ -168,19 +168,19 @@ async fn on_database(
     let result = results.get(0)?;
     let result = ResultRef::parse(&mut Reader::new(result, "database")).map_err(Error::from)?;
     let collation = match result.before.and_then(|row| row.values().next()) {
-        Some(Ok(ValueRef::Text(name))) => collator::by_name(&name)?,
+        Some(Ok(ValueRef::Text(name))) => collation::by_name(&name)?,
         _ => collation,
     };
     Ok((result.head.code, collation))
 }
 
 /// By what text of a database's tables compares where nothing is said.
-pub(crate) async fn database_collation(handle: &Handle, name: &str) -> Result<Collator, SqlError> {
+pub(crate) async fn database_collation(handle: &Handle, name: &str) -> Result<Collation, SqlError> {
     // Without the table of databases none was created.
     if handle.tables().table(DATABASES).is_err() {
-        return Ok(collator::DEFAULT);
+        return Ok(collation::DEFAULT);
     }
-    Ok(on_database(handle, name, OperationKind::Read, collator::DEFAULT).await?.1)
+    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.1)
 }
 
 /// The databases that tables, views or stored programs are in.
@@ -209,7 +209,7 @@ pub(crate) async fn database_exists(handle: &Handle, name: &str) -> Result<bool,
     if handle.tables().table(DATABASES).is_err() || name.chars().count() > 64 {
         return Ok(false);
     }
-    Ok(on_database(handle, name, OperationKind::Read, collator::DEFAULT).await?.0 == ResultCode::Ok)
+    Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.0 == ResultCode::Ok)
 }
 
 /// Fails with 1049 unless the database exists.
@@ -294,14 +294,11 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
-        let collator = |base| statement.extras.database_collator.unless_changed(base);
         match define {
             Define::CreateDatabase { name, if_not_exists, collation } => {
-                self.create_database(name, *if_not_exists, collator(*collation), context).await
+                self.create_database(name, *if_not_exists, *collation, context).await
             }
-            Define::AlterDatabase { name, collation } => {
-                self.alter_database(name, collation.map(collator)).await
-            }
+            Define::AlterDatabase { name, collation } => self.alter_database(name, *collation).await,
             Define::Optimize(tables) => self.optimize(tables, context, output).await.map(|()| Outcome::Rows),
             Define::CreateHidden(creation) => {
                 self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
@@ -324,11 +321,11 @@ impl Runner {
     }
 
     /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
-    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collator)>, SqlError> {
+    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
         let mut names = databases_of_tables(self.handle());
         names.extend([crate::session::OWN_DATABASE.into(), INFORMATION.into()]);
-        let by_default = |name| (name, collator::DEFAULT);
-        let mut databases: BTreeMap<String, Collator> = names.into_iter().map(by_default).collect();
+        let by_default = |name| (name, collation::DEFAULT);
+        let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
         if self.handle().tables().table(DATABASES).is_ok() {
             // The executor scans with one request per worker. A plain scan of this table takes one per partition.
             let mut ours = Runner::of_ours(self.thread.clone());
@@ -337,7 +334,7 @@ impl Runner {
                 Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
             })?;
             for row in rows {
-                databases.insert(row[0].text(), collator::by_name(&row[1].text())?);
+                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
             }
         }
         let sees_all = self.session.identity.grants.has(Privilege::ShowDatabases);
@@ -355,7 +352,7 @@ impl Runner {
         &self,
         name: &str,
         if_not_exists: bool,
-        collation: Collator,
+        collation: Collation,
         context: &Context<'_>,
     ) -> Result<Outcome, Stop> {
         let text = format!("Can't create database '{name}'; database exists");
@@ -371,7 +368,7 @@ impl Runner {
         Ok(Outcome::Done(Done { affected: 1, ..Done::default() }))
     }
 
-    async fn alter_database(&mut self, name: &str, collation: Option<Collator>) -> Result<Outcome, Stop> {
+    async fn alter_database(&mut self, name: &str, collation: Option<Collation>) -> Result<Outcome, Stop> {
         if !database_exists(self.handle(), name).await? {
             let text = format!("Database '{name}' doesn't exist");
             return Err(SqlError::new(codes::NO_DATABASE_TO_ALTER, text).into());
@@ -379,7 +376,7 @@ impl Runner {
         if let Some(collation) = collation {
             on_database(self.handle(), name, OperationKind::Write, collation).await?;
             if self.session.database.as_deref() == Some(name) {
-                self.session.set_database_collator(collation);
+                self.session.database_collation = collation;
             }
         }
         Ok(Outcome::Done(Done { affected: 1, ..Done::default() }))
@@ -419,7 +416,7 @@ impl Runner {
                 }
                 self.check_restart()?;
                 drop_all(&handle, drops).await?;
-                let delete = || on_database(&handle, name, OperationKind::Delete, collator::DEFAULT);
+                let delete = || on_database(&handle, name, OperationKind::Delete, collation::DEFAULT);
                 match delete().await {
                     // KILL cancels this write, but the tables are gone already.
                     Err(_) if self.presence.check().is_err() => delete().await?,
@@ -428,7 +425,7 @@ impl Runner {
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
                     self.note_database();
-                    self.session.set_database_collator(collator::DEFAULT);
+                    self.session.database_collation = collation::DEFAULT;
                 }
                 Ok(count)
             }
@@ -527,9 +524,9 @@ impl Runner {
         database: &str,
         columns: &mut [ColumnDef],
         inherits: &[u16],
-    ) -> Result<Collator, SqlError> {
+    ) -> Result<Collation, SqlError> {
         let collation = database_collation(self.handle(), database).await?;
-        inherit_collator(columns, inherits, collation);
+        inherit_collation(columns, inherits, self.session.collation_in(Some(database), collation));
         check_values(columns)?;
         Ok(collation)
     }

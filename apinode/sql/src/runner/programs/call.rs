@@ -119,7 +119,7 @@ impl Runner {
             let value = machine.take(parameter.slot);
             match receiver {
                 Receiver::User(name) => {
-                    self.set_user(name, parameter.for_user_variable(value), parameter.def.collator)?
+                    self.set_user(name, parameter.for_user_variable(value), parameter.def.collation)?
                 }
                 Receiver::Local(slot) => {
                     assigned.push((*slot, value));
@@ -127,7 +127,8 @@ impl Runner {
                 }
                 Receiver::Placeholder(index) => {
                     let mut column = ResultColumn::computed(&parameter.column.name, parameter.value_type());
-                    column.details.collation = parameter.sql_type.is_text().then_some(parameter.def.collator);
+                    column.details.collation =
+                        parameter.sql_type.is_text().then_some(parameter.def.collation);
                     outputs.push((*index, column, value));
                 }
             }
@@ -155,7 +156,7 @@ impl Runner {
     fn begin_substatement(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
         self.programs.needs_transaction = Backend::transaction(self).is_some();
         for (name, assigned) in context.variables.iter().flat_map(|assigned| assigned.borrow().clone()) {
-            self.set_user(&name, assigned.value, assigned.collator)?;
+            self.set_user(&name, assigned.value, assigned.collation)?;
         }
         Ok(())
     }

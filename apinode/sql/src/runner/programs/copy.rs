@@ -44,7 +44,7 @@ pub(super) fn as_variable(result: &ResultColumn, handle: &Handle) -> Variable {
             };
             column.declared_type = declared.declared_type(Vec::new());
         }
-        ColumnDef { collator: result.details.collation.unwrap_or(column.collator), ..column }
+        ColumnDef { collation: result.details.collation.unwrap_or(column.collation), ..column }
     });
     Variable::of_type(column, result.sql_type)
 }
@@ -55,7 +55,7 @@ fn is_plain(from: &Variable, to: SqlType) -> bool {
         same if same == to => true,
         SqlType::Enum(_) => to.is_text() && to != SqlType::Json,
         SqlType::Json => false,
-        of if of.is_string() => to != SqlType::Json && from.def.collator.repertoire() != Repertoire::Latin1,
+        of if of.is_string() => to != SqlType::Json && from.def.collation.repertoire() != Repertoire::Latin1,
         of if of.is_number() => to.is_number(),
         _ => false,
     }

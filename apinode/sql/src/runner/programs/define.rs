@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{
-    collator,
+    collation,
     error::SqlError,
     expression::{Context, Level},
     value::Datum,
@@ -30,7 +30,7 @@ use crate::{
 /// Reports the errors that MySQL finds while it parses a new program, and so without committing the open transaction.
 pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError> {
     let ProgramDefinition::Create { program, table, .. } = definition else { return Ok(()) };
-    let database_collation = collator::name(collator::DEFAULT).to_owned();
+    let database_collation = collation::name(collation::DEFAULT).to_owned();
     match Program::compile(Arc::new(StoredProgram { database_collation, ..program.clone() }), table.clone()) {
         Err(error) if error.code != twofold_expr::error::codes::UNKNOWN_COLUMN => Err(error),
         _ => Ok(()),
@@ -90,7 +90,7 @@ impl Runner {
     ) -> Result<StoredProgram, SqlError> {
         check_database(self.handle(), &stored.database).await?;
         stored.database_collation =
-            collator::name(database_collation(self.handle(), &stored.database).await?).to_owned();
+            collation::name(database_collation(self.handle(), &stored.database).await?).to_owned();
         let program = Program::compile(Arc::new(stored.clone()), table)?;
         program
             .refusals()

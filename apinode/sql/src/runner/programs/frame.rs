@@ -9,7 +9,7 @@ use twofold_expr::{
     expression::Warnings,
     sql_mode::SqlMode,
 };
-use twofold_proto::{collation::Collator, stored_program::ProgramKind};
+use twofold_proto::{collation::Collation, stored_program::ProgramKind};
 
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
@@ -38,7 +38,7 @@ pub(crate) fn stack_position() -> usize {
 pub(super) struct Frame {
     pub program: Rc<Program>,
     database: Option<String>,
-    database_collation: Collator,
+    database_collation: Collation,
     sql_mode: SqlMode,
     literals: Encoding,
     /// The identity that the definer's has replaced; `Some(None)` if that was the user's own.
@@ -162,7 +162,7 @@ impl Runner {
         programs.frames.push(Frame {
             program: program.clone(),
             database: session.database.replace(stored.database.clone()),
-            database_collation: session.database_collator(),
+            database_collation: session.database_collation,
             sql_mode: session.sql_mode,
             literals: std::mem::replace(&mut session.charsets.connection, environment.literals),
             identity,
@@ -171,7 +171,7 @@ impl Runner {
             caller,
         });
         session.use_sql_mode(environment.sql_mode);
-        session.set_database_collator(program.database_collator);
+        session.database_collation = program.environment.database_collation;
         Ok(programs
             .memory
             .get_or_insert_with(|| Kept::with_limit(self.share.clone(), session.query_memory()))
@@ -185,7 +185,7 @@ impl Runner {
             && let Some(frame) = programs.frames.pop()
         {
             session.database = frame.database;
-            session.set_database_collator(frame.database_collation);
+            session.database_collation = frame.database_collation;
             session.charsets.connection = frame.literals;
             session.use_sql_mode(frame.sql_mode);
             if let Some(identity) = frame.identity.and_then(|outer| outer.or_else(|| programs.user.take())) {

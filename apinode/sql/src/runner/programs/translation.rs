@@ -72,7 +72,7 @@ fn shares_frame(callee: &Program, first: &Program) -> bool {
         (&own.definer_user, &own.definer_host) == (&other.definer_user, &other.definer_host);
     let settings = |program: &Program| {
         let environment = program.environment;
-        (environment.sql_mode, environment.literals, program.database_collator)
+        (environment.sql_mode, environment.literals, environment.database_collation)
     };
     own.database == other.database
         && (own.invoker || !other.invoker && has_same_definer)

@@ -65,7 +65,7 @@ impl Runner {
                     .databases()
                     .await?
                     .iter()
-                    .map(|(name, collator)| schemata_row(name, *collator))
+                    .map(|(name, collation)| schemata_row(name, *collation))
                     .collect());
             }
             _ => {}
@@ -84,8 +84,7 @@ impl Runner {
             return Ok(rows);
         }
         if view == View::Tables {
-            catalog.databases =
-                self.databases().await?.into_iter().map(|(name, own)| (name, own.base())).collect();
+            catalog.databases = self.databases().await?;
         }
         let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
         let counters = counters::next_ids(self.handle(), tables).await?;

@@ -8,13 +8,13 @@ mod system;
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{
-    collator,
+    collation,
     error::{SqlError, codes},
     expression::{Context, Level, pattern::matches_pattern},
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, collation::Collator, schema::Schema};
+use twofold_proto::{catalog::TableDef, collation::Collation, schema::Schema};
 
 use super::{
     Stop, counters,
@@ -42,14 +42,14 @@ pub(crate) fn text_columns<const N: usize>(names: [&str; N]) -> Vec<ResultColumn
 pub fn is_like(name: &str, pattern: &Option<String>) -> bool {
     pattern
         .as_ref()
-        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collator::AI_CI) == Some(true))
+        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collation::AiCi) == Some(true))
 }
 
 /// Matches the name of a database or a table, in which case counts.
 fn is_named(name: &str, pattern: &Option<String>) -> bool {
     pattern
         .as_ref()
-        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collator::BINARY) == Some(true))
+        .is_none_or(|pattern| matches_pattern(name, pattern, Some('\\'), Collation::Binary) == Some(true))
 }
 
 /// The rows of SHOW COLUMNS, from those of the view `COLUMNS`.
@@ -199,7 +199,7 @@ impl Runner {
             Show::CreateDatabase(name) | Show::CreateDatabaseIfMissing(name) => {
                 check_database(self.handle(), name).await?;
                 let collation = database_collation(self.handle(), name).await?;
-                let (charset, collation) = (collator::charset(collation).name, collator::name(collation));
+                let (charset, collation) = (collation::charset(collation).name, collation::name(collation));
                 let condition =
                     if matches!(show, Show::CreateDatabase(_)) { "" } else { "/*!32312 IF NOT EXISTS*/ " };
                 let text = format!(

@@ -17,7 +17,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collator,
+    collation::Collation,
     index::EntryRange,
     key::{encode_key, hash_distribution_key},
     random::Random,
@@ -120,7 +120,7 @@ fn grouping() -> Grouping {
         kind,
         argument,
         distinct: false,
-        collation: Collator::BINARY,
+        collation: Collation::Binary,
         concat: None,
     };
     Grouping {
