@@ -77,8 +77,7 @@ impl Cluster {
     /// Subscribes to the changes of some tables, including every commit that begins after this returns.
     ///
     /// # Errors
-    /// `NoSuchTable` if a named table is missing, `StreamGap` if the token cannot be resumed, and `NotSupported` below cluster
-    /// version 10.
+    /// `NoSuchTable` if a named table is missing, and `StreamGap` if the token cannot be resumed.
     pub async fn subscribe(&self, filter: Filter, origin: Origin) -> Result<Subscription, Error> {
         let everything: subscription::MayRead = Arc::new(|_| true);
         let reader = subscription::Subscription::open(self.stream_host(), filter, origin, everything).await?;

@@ -500,7 +500,7 @@ impl Cluster {
     /// The reverse conversion rebuilds the table, which an API node does for `ALTER TABLE … STORAGE MEMORY`.
     ///
     /// # Errors
-    /// [`ErrorCode::NoSuchTable`]; [`ErrorCode::NotSupported`] for a cache table or before cluster version 13;
+    /// [`ErrorCode::NoSuchTable`]; [`ErrorCode::NotSupported`] for a cache table;
     /// [`ErrorCode::TableChanged`] during another change of the table's definition.
     pub async fn move_to_disk(&self, table: &str) -> Result<Table, Error> {
         let pages = self.table(table)?.schema().def().redis_pages().and_then(|name| self.table(&name).ok());
@@ -738,14 +738,6 @@ impl Cluster {
     }
 }
 
-/// Lets data nodes refuse a write if `tables` lacks the change that gave its table's name to another one.
-pub(crate) fn name_check(
-    handle: &Handle,
-    tables: &twofold_cluster_client::tables::Tables,
-) -> Option<NameCheck> {
-    (handle.cluster_version() >= ClusterVersion::V23).then_some(NameCheck { catalog: tables.version.number })
-}
-
 pub(crate) fn assembled(
     operations: impl IntoIterator<Item = Operation>,
     handle: &Handle,
@@ -753,7 +745,8 @@ pub(crate) fn assembled(
     let operations: Vec<Operation> = operations.into_iter().collect();
     let resolved = operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time()));
     let tables = handle.tables().newest();
-    let mut assembled = Assembled::with_name_check(resolved, name_check(handle, &tables))?;
+    let mut assembled =
+        Assembled::with_name_check(resolved, Some(NameCheck { catalog: tables.version.number }))?;
     for run in assembled.shapes.chunk_by(|a, b| Arc::ptr_eq(&a.schema, &b.schema)) {
         if run.iter().any(|shape| shape.kind.writes()) {
             tables.check_not_retired(&run[0].schema)?;

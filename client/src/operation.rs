@@ -15,7 +15,6 @@ use twofold_proto::{
     disk_table::Storage,
     error::{self, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
-    format::ClusterVersion,
     ids::Version,
     operation::{Change, LockMode, OperationKind},
     schema::{self, Column, Schema},
@@ -170,7 +169,7 @@ impl NewTable {
         NewTable { fully_replicated: true, ..self }
     }
 
-    /// As a disk table, which can be larger than memory. Requires cluster version 13.
+    /// As a disk table, which can be larger than memory.
     pub fn on_disk(self) -> NewTable {
         NewTable { storage: Storage::Disk, ..self }
     }
@@ -306,16 +305,16 @@ impl Operation {
         self.assign(column, Change::Set(value.into()))
     }
 
-    /// Adds the assignment of ON UPDATE to the column with this index, for a cluster of this version.
+    /// Adds the assignment of ON UPDATE to the column with this index.
     #[doc(hidden)]
-    pub fn set_on_update(self, column: u16, value: ValueRef<'_>, version: ClusterVersion) -> Operation {
+    pub fn set_on_update(self, column: u16, value: ValueRef<'_>) -> Operation {
         self.part(&[Update, Write], "assignments", |assembly| {
-            assembly.operation.set_on_update(column, value, version);
+            assembly.operation.set_if_changed(column, &value);
             Ok(())
         })
     }
 
-    /// Assigns the result of an encoded expression. Requires cluster version 15.
+    /// Assigns the result of an encoded expression.
     #[doc(hidden)]
     pub fn set_computed(self, column: &str, expression: &[u8]) -> Operation {
         self.part(&[Update, Write], "assignments", |assembly| assembly.compute(column, expression))

@@ -188,32 +188,10 @@ fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 16] {
 /// Checks that every node of a cluster at `version` knows the setting `key`.
 pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), Error> {
     let since = match key {
-        "transaction_memory" | "snapshot_memory" | "repeatable_read" => ClusterVersion::V6,
-        "change_retention" => ClusterVersion::V10,
-        "redis_port" | "http_port" => ClusterVersion::V12,
-        SQL_PROFILE => ClusterVersion::V14,
-        READ_ONLY => ClusterVersion::V15,
         DURABILITY => ClusterVersion::V25,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
-}
-
-/// Checks that every node of a cluster at `version` knows the ports that `config` enables.
-pub(crate) fn check_ports_supported(config: &ClusterConfig, version: ClusterVersion) -> Result<(), Error> {
-    let mut ports = config.api_nodes.iter().flat_map(ApiNodeConfig::optional_ports);
-    ports.try_for_each(|(key, _)| check_supported(key, version))
-}
-
-/// The oldest cluster version that can store the node lists of `config`.
-pub(crate) fn version_of_nodes(config: &ClusterConfig) -> ClusterVersion {
-    if check_ports_supported(config, ClusterVersion::V11).is_err() {
-        ClusterVersion::V12
-    } else if config.roster.is_initial() {
-        ClusterVersion::OLDEST
-    } else {
-        ClusterVersion::V11
-    }
 }
 
 /// Returns `config` with defaults in place of the settings that `version` lacks.
@@ -221,17 +199,7 @@ pub(crate) fn supported_part(config: &ClusterConfig, version: ClusterVersion) ->
     if version >= ClusterVersion::V25 {
         return config.clone();
     }
-    let config = ClusterConfig { durability: Durability::Disk, ..config.clone() };
-    if version >= ClusterVersion::V10 {
-        return config;
-    }
-    let config = ClusterConfig { change_retention: ClusterConfig::default().change_retention, ..config };
-    if version >= ClusterVersion::V6 {
-        return config;
-    }
-    let ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, .. } =
-        ClusterConfig::default();
-    ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, ..config }
+    ClusterConfig { durability: Durability::Disk, ..config.clone() }
 }
 
 /// The value of a setting of `[cluster]`, as a file has it.
@@ -343,8 +311,6 @@ impl fmt::Display for ConfigError {
         Ok(())
     }
 }
-
-impl std::error::Error for ConfigError {}
 
 /// Reads a config. `file` is its name for error texts.
 ///

@@ -54,6 +54,14 @@ fn parse<M: Message + Default>(bytes: &[u8]) -> M {
 }
 
 impl Stored {
+    /// Whether it has a snapshot or commands, and all are older than [`ClusterVersion::OLDEST`].
+    pub(crate) fn awaits_migration(&self) -> bool {
+        let snapshot: Snapshot = parse(self.snapshot.as_deref().unwrap_or_default());
+        let version = |data: &[u8]| (!data.is_empty()).then(|| format::version_of(data));
+        let entries = self.entries.values().filter_map(|bytes| version(payload(&parse::<Entry>(bytes))));
+        entries.chain(version(&snapshot.data)).max().is_some_and(|newest| newest < ClusterVersion::OLDEST)
+    }
+
     /// Checks that this build can apply the snapshot and all entries.
     pub(crate) fn check_format(&self) -> Result<(), String> {
         let snapshot: Snapshot = parse(self.snapshot.as_deref().unwrap_or_default());
@@ -72,6 +80,6 @@ impl LogWrite {
         let snapshot = self.snapshot.iter().map(|bytes| format::version_of(&parse::<Snapshot>(bytes).data));
         let entries =
             self.entries.iter().map(|(_, bytes)| format::version_of(payload(&parse::<Entry>(bytes))));
-        snapshot.chain(entries).max().unwrap_or_default()
+        snapshot.chain(entries).max().unwrap_or(ClusterVersion::FIRST)
     }
 }

@@ -12,6 +12,7 @@ mod enquiry;
 mod frontends;
 mod guard;
 mod lists;
+mod migration;
 mod patience;
 mod peers;
 mod rebuild;
@@ -39,7 +40,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
-    format,
+    format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
     link::{FrameHeader, Hello, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -190,6 +191,7 @@ pub struct ManagementNode {
     /// The management and API nodes that were connected lately.
     others: BTreeSet<NodeId>,
     upgrade: Upgrade,
+    announcements: migration::Announcements,
 }
 
 impl ManagementNode {
@@ -296,6 +298,7 @@ impl ManagementNode {
             untold: Vec::new(),
             others: BTreeSet::new(),
             upgrade: Upgrade::default(),
+            announcements: BTreeMap::new(),
         })
     }
 
@@ -429,7 +432,7 @@ impl ManagementNode {
                 }
                 self.empty.remove(&peer.node);
                 if self.replica.standing().log == log {
-                    if self.can_follow(&raft, effects) {
+                    if self.resume_for(link) && self.can_follow(&raft, effects) {
                         self.reshape.heard.insert(peer.node, now);
                         self.replica.receive(raft);
                     }
@@ -480,7 +483,9 @@ impl ManagementNode {
                 return;
             }
             self.note_recalled(effects);
-            self.replica.compact(|| self.register.encode(), &mut self.output);
+            if self.register.applied_version() >= ClusterVersion::OLDEST {
+                self.replica.compact(|| self.register.encode(), &mut self.output);
+            }
             for (id, write) in self.output.writes.drain(..) {
                 effects.push(Effect::Persist { id, write });
             }
@@ -488,7 +493,9 @@ impl ManagementNode {
                 self.send_raft(&message);
             }
             self.note_leader(now, effects);
-            if !self.decide(now) && !self.serve_topology_requests(now, effects) && !self.propose_untold() {
+            if self.unmigrated_version().is_some()
+                || !self.decide(now) && !self.serve_topology_requests(now, effects) && !self.propose_untold()
+            {
                 return;
             }
         }
@@ -522,9 +529,7 @@ impl ManagementNode {
         if upgraded {
             self.version_raised(effects);
             // Settings of the file that the previous version lacked can now be applied, or must be refused.
-            self.config_settled &= config::supported_part(&self.file, version) == self.file
-                && config::version_of_nodes(&self.file) <= version
-                && self.check_profile_supported(version).is_ok();
+            self.config_settled &= config::supported_part(&self.file, version) == self.file;
         }
         let (config, view, catalog) = before;
         if self.register.config() != config.as_ref() {
@@ -632,11 +637,11 @@ impl ManagementNode {
                 Ok((next, file)) => {
                     let file = ClusterConfig { version: self.next_version(), ..file };
                     let event = self.config_event(&next);
-                    // A store that is about to be rebuilt has no version yet, and older encodings omit the roster.
-                    // Optional ports cannot wait for the first view either: API nodes read them only when they start.
-                    let version = config::version_of_nodes(&file);
-                    self.config_settled =
-                        self.propose_at(version, Some(Command::Config(Box::new(file))), vec![event]);
+                    self.config_settled = self.propose_at(
+                        self.register.version(),
+                        Some(Command::Config(Box::new(file))),
+                        vec![event],
+                    );
                     return self.config_settled;
                 }
             }

@@ -158,11 +158,11 @@ pub enum Command {
         #[n(2)]
         version: u64,
     },
-    /// Takes the node lists of this configuration; void unless they are the next revision. Requires cluster version 11.
+    /// Takes the node lists of this configuration; void unless they are the next revision.
     #[n(7)]
     Nodes(#[n(0)] Box<ClusterConfig>),
     /// A view with a new topology. Data nodes that are in none of its groups leave the configuration. Void as
-    /// [`Command::View`] is. Requires cluster version 11.
+    /// [`Command::View`] is.
     #[n(8)]
     Topology {
         /// The view that it was made from.
@@ -263,14 +263,14 @@ pub struct Register {
     system_restart: Option<SystemRestart>,
     #[n(5)]
     log: EventLog,
-    /// Requires cluster version 10.
+    /// The recent changes of the catalog.
     #[cbor(n(6), default)]
     #[serde(skip)]
     history: history::History,
-    /// The highest version of any applied entry. A snapshot records it in its header.
+    /// The highest version of any applied entry. A snapshot records it in its header. `None` before the first entry.
     #[cbor(skip)]
     #[serde(skip)]
-    version: ClusterVersion,
+    version: Option<ClusterVersion>,
 }
 
 twofold_proto::v3_structs! {
@@ -348,17 +348,27 @@ impl Register {
 
     /// All of it, for a snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        format::encode(self.version, self)
+        format::encode(self.applied_version(), self)
     }
 
     /// Reads a snapshot.
     pub fn decode(bytes: &[u8]) -> Result<Register, Malformed> {
-        Ok(Register { version: format::version_of(bytes), ..format::decode(bytes)? })
+        Ok(Register { version: Some(format::version_of(bytes)), ..format::decode(bytes)? })
     }
 
-    /// The cluster version.
+    /// The cluster version whose formats are in use.
     pub fn version(&self) -> ClusterVersion {
-        self.version
+        self.applied_version().max(ClusterVersion::OLDEST)
+    }
+
+    /// Like [`Register::version`], but lower while the entries of an older cluster are applied.
+    pub fn applied_version(&self) -> ClusterVersion {
+        self.version.unwrap_or_default()
+    }
+
+    /// Whether the current entry is older than this cluster version, and so must have the outcome that it had then.
+    fn replays_before(&self, version: u16) -> bool {
+        self.applied_version() < ClusterVersion(version)
     }
 
     /// Applies a committed entry, which was encoded at `version`.
@@ -367,10 +377,10 @@ impl Register {
         version: ClusterVersion,
         command: Option<Command>,
     ) -> Option<Applied> {
-        self.version = self.version.max(version);
+        self.version = self.version.max(Some(version));
         let is_new_cluster = matches!(command, Some(Command::View { .. })) && !self.has_view();
         let applied = command.map(|command| self.apply(command));
-        if self.version >= ClusterVersion::V25
+        if self.version() >= ClusterVersion::V25
             && self.has_view()
             && self.catalog.sql.initial_profile.is_none()
         {

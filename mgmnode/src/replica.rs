@@ -104,6 +104,8 @@ pub(crate) struct Replica {
     snapshot_due: bool,
     /// The disk may hold a discarded log, which the next write must remove.
     erase: bool,
+    /// The log is of a cluster that [awaits its migration](Stored::awaits_migration). Nothing is written before [`Replica::resume`].
+    is_paused: bool,
 }
 
 impl std::fmt::Debug for Replica {
@@ -154,7 +156,8 @@ impl Replica {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let internal = |error: raft::Error| Error::new(ErrorCode::Internal, format!("raft: {error}"));
         let mut node = RawNode::new(&config, log, &logger).map_err(internal)?;
-        if is_sole_voter {
+        let is_paused = stored.awaits_migration();
+        if is_sole_voter && !is_paused {
             // Nobody else could.
             node.campaign().map_err(internal)?;
         }
@@ -169,9 +172,20 @@ impl Replica {
                 applied_bytes: 0,
                 snapshot_due: false,
                 erase: false,
+                is_paused,
             },
             data,
         ))
+    }
+
+    /// Whether it neither stands for election nor may receive messages.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Lets a paused replica take part in Raft, and so change its stored log.
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
     }
 
     /// The present term.
@@ -198,7 +212,7 @@ impl Replica {
     /// Lets Raft's clock go on by one tick.
     pub fn tick(&mut self) {
         // Who may not vote does not stand for election.
-        if self.standing().voter {
+        if self.standing().voter && !self.is_paused {
             let ticks = self.election_ticks();
             self.node.raft.set_randomized_election_timeout(ticks);
             self.node.tick();

@@ -84,14 +84,3 @@ impl From<serde_json::Error> for Error {
         Error::new(format!("stored settings are invalid at byte {}", error.column()))
     }
 }
-
-/// Fails unless the cluster version has replication from and to MySQL.
-fn check_version(handle: &twofold_client_driver::handle::Handle, feature: &str) -> Result<()> {
-    use twofold_proto::format::ClusterVersion;
-    match handle.cluster_version() {
-        version if version < ClusterVersion::V18 => {
-            Err(version.unsupported(feature, ClusterVersion::V18).into())
-        }
-        _ => Ok(()),
-    }
-}

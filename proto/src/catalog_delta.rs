@@ -1,4 +1,4 @@
-//! The difference between two catalogs, from cluster version 10.
+//! The difference between two catalogs.
 //!
 //! Deltas form the catalog's history, the schema changes of the change stream, and the changes that a restore or a standby makes.
 //! They ignore [`Catalog::failed_builds`], [`Catalog::closed`] and [`Catalog::identity`].
@@ -141,7 +141,7 @@ impl CatalogDelta {
         }
     }
 
-    /// A patch that makes these drops at once, in a catalog of any version, and skips missing objects. Requires cluster version 23.
+    /// A patch that makes these drops at once, in a catalog of any version, and skips missing objects.
     pub fn dropping(drops: Vec<CatalogChange>) -> CatalogChange {
         let empty = CatalogDelta::between(&Catalog::default(), &Catalog::default());
         CatalogChange::Patch(CatalogDelta { drops: Some(drops), ..empty }.to_bytes())

@@ -1,6 +1,6 @@
 //! Row images as the change stream reads them. See `docs/internals/change-stream.md`.
 //!
-//! From cluster version 10, the primary can append *notes* to an [`Image`]. Replicas log them, and only the stream uses them.
+//! The primary can append *notes* to an [`Image`]. Replicas log them, and only the stream uses them.
 //!
 //! ```text
 //! notes   u32 length, u64 stamp, u64 previous stamp, optional before-image, the values of the primary key
@@ -8,8 +8,8 @@
 //! events  0xfd and the keyspace events of a Redis key, in place of the values of the primary key
 //! ```
 //!
-//! Before-images exist from cluster version 18, while the binary log is enabled, and events from version 19. No encoded
-//! value starts with the first byte of either.
+//! Before-images exist while the binary log is enabled. No encoded
+//! value starts with the first byte of one, or of an event.
 
 use crate::{
     key::decode_key,

@@ -160,18 +160,9 @@ impl Collation {
         }
     }
 
-    /// The cluster version that introduced it.
+    /// The oldest running cluster version that has it.
     pub fn since(self) -> ClusterVersion {
-        use Collation::*;
-        match self {
-            Binary | ContractingAiCi | GeneralCi => ClusterVersion::V3,
-            PaddedBinary | Mb3Binary | Mb3GeneralCi => ClusterVersion::V4,
-            UnicodeCi | Unicode520Ci | Mb3UnicodeCi | Mb3Unicode520Ci | Latin1SwedishCi | Latin1GeneralCi
-            | Latin1Binary | AsciiGeneralCi | AsciiBinary => ClusterVersion::V7,
-            Latin1GeneralCs => ClusterVersion::V9,
-            AsCi | AsCs => ClusterVersion::V22,
-            AiCi => ClusterVersion::V25,
-        }
+        if self == Collation::AiCi { ClusterVersion::V25 } else { ClusterVersion::OLDEST }
     }
 
     /// The characters that its columns can hold.

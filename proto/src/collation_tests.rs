@@ -2,8 +2,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-const ALL: [Collation; 16] = Collation::ALL;
-
 /// Texts that are often equal: letters with and without case and accents, of several scripts, and what stands between them.
 fn near_text() -> impl Strategy<Value = String> {
     "[\\x00 aAbBlLsS\u{df}\u{e4}\u{e9}\u{130}\u{131}\u{301}\u{306}\u{308}\u{34f}\u{418}\u{419}\u{439}\
@@ -49,7 +47,7 @@ proptest! {
 
     #[test]
     fn a_text_for_a_key_has_that_key(text in near_text(), any: String, key: Vec<u8>) {
-        for collation in ALL {
+        for collation in Collation::ALL {
             let key_of = collation.sort_key(&text);
             prop_assert_eq!(collation.sort_key(&collation.text_of_key(&key_of)), key_of);
             collation.text_of_key(&collation.sort_key(&any));

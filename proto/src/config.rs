@@ -139,11 +139,11 @@ pub struct ApiNodeConfig {
     /// Its threads; 0 means one for each core of its machine.
     #[n(6)]
     pub threads: u16,
-    /// The Redis protocol, if it is enabled. Requires cluster version 12.
+    /// The Redis protocol, if it is enabled.
     #[n(7)]
     #[serde(skip)]
     pub redis_port: Option<u16>,
-    /// The HTTP/JSON API, if it is enabled. Requires cluster version 12.
+    /// The HTTP/JSON API, if it is enabled.
     #[n(8)]
     #[serde(skip)]
     pub http_port: Option<u16>,
@@ -243,24 +243,24 @@ pub struct ClusterConfig {
     /// Tables of memcached's items beside `memcached`, in the order of the file.
     #[n(16)]
     pub memcached: Vec<MemcachedPrefix>,
-    /// Bytes per data node for the locks and pending writes of open transactions. Requires cluster version 6.
+    /// Bytes per data node for the locks and pending writes of open transactions.
     #[cbor(n(17), decode_with = "Decode::decode", nil = "present::<DEFAULT_TRANSACTION_MEMORY>")]
     #[serde(skip, default = "constant::<DEFAULT_TRANSACTION_MEMORY>")]
     pub transaction_memory: u64,
-    /// Bytes per data node for the old row versions that snapshots need. Requires cluster version 6.
+    /// Bytes per data node for the old row versions that snapshots need.
     #[cbor(n(18), decode_with = "Decode::decode", nil = "present::<DEFAULT_SNAPSHOT_MEMORY>")]
     #[serde(skip, default = "constant::<DEFAULT_SNAPSHOT_MEMORY>")]
     pub snapshot_memory: u64,
     /// Whether SQL's REPEATABLE READ reads from a snapshot by default, instead of being serializable. The setting is
-    /// named `repeatable_read`. Requires cluster version 6.
+    /// named `repeatable_read`.
     #[cbor(n(19), default)]
     #[serde(skip)]
     pub snapshot_repeatable_read: bool,
-    /// Bytes of its latest redo that a data node keeps for change streams. Requires cluster version 10.
+    /// Bytes of its latest redo that a data node keeps for change streams.
     #[cbor(n(20), decode_with = "Decode::decode", nil = "present::<DEFAULT_CHANGE_RETENTION>")]
     #[serde(skip, default = "constant::<DEFAULT_CHANGE_RETENTION>")]
     pub change_retention: u64,
-    /// The record of online changes to the node lists. Requires cluster version 11.
+    /// The record of online changes to the node lists.
     #[cbor(n(21), default, encode_with = "Encode::encode", is_nil = "Roster::is_initial")]
     #[serde(skip)]
     pub roster: Roster,

@@ -1,4 +1,4 @@
-//! Disk tables, whose cold rows data nodes move out of memory. See `docs/reference/disk-tables.md`. Requires cluster version 13.
+//! Disk tables, whose cold rows data nodes move out of memory. See `docs/reference/disk-tables.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Columns that a table has dropped without rewriting its rows. See `docs/internals/schema-changes.md`. Requires cluster version 23.
+//! Columns that a table has dropped without rewriting its rows. See `docs/internals/schema-changes.md`.
 //!
 //! The definition has no trace of them but their places in older rows, so the remaining columns are renumbered. A request names
 //! columns by number, and is therefore refused if its schema version precedes the [latest drop](TableDef::oldest_version).

@@ -108,7 +108,7 @@ pub trait Expressions {
     }
 }
 
-/// The column of a [`Condition::Column`] whose value encodes an [expression](Expressions). Requires cluster version 15.
+/// The column of a [`Condition::Column`] whose value encodes an [expression](Expressions).
 pub const EXPRESSION_COLUMN: u16 = u16::MAX;
 
 /// The result of an operation whose [`Expressions`] have declined. Its sender then evaluates them itself.

@@ -11,6 +11,7 @@
 //! No version 3 value begins with 0xff, so a reader needs no context. The header also spreads the cluster version:
 //! a node adopts the version of the Raft entry or catalog that it receives.
 
+mod replay;
 pub mod v3;
 
 use std::{any::type_name, fmt};
@@ -18,13 +19,12 @@ use std::{any::type_name, fmt};
 use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
-    catalog::{ColumnDef, IndexDef, TableDef},
+    catalog::{ColumnDef, TableDef},
     catalog_delta::CatalogDelta,
-    collation::{Collation, Strength},
     error::{Error, ErrorCode},
-    limits::KEY_BYTES_MAX,
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
+    schema::Table,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -35,66 +35,24 @@ const HEADER_MARK: u8 = 0xff;
 pub struct ClusterVersion(pub u16);
 
 impl ClusterVersion {
-    /// The stored formats of release 0.1.0.
-    pub const V3: ClusterVersion = ClusterVersion(3);
-    /// Adds extensible metadata, and the `utf8mb4_bin` and `utf8mb3` collations.
-    pub const V4: ClusterVersion = ClusterVersion(4);
-    /// Adds query scans and SQL views.
-    pub const V5: ClusterVersion = ClusterVersion(5);
-    /// Adds snapshots, deadlock detection, large transactions and their settings, and TRUNCATE as a catalog change.
-    pub const V6: ClusterVersion = ClusterVersion(6);
-    /// Adds large values, zero dates, and the `unicode_ci`, `latin1` and `ascii` collations.
-    pub const V7: ClusterVersion = ClusterVersion(7);
-    /// Adds foreign keys, CHECK constraints, table rebuilds and the remaining forms of ALTER TABLE.
-    pub const V8: ClusterVersion = ClusterVersion(8);
-    /// Adds stored procedures, functions and triggers, and privileges by statement kind and by table.
-    pub const V9: ClusterVersion = ClusterVersion(9);
-    /// Adds the change stream, on which backups and replication between clusters are built.
-    pub const V10: ClusterVersion = ClusterVersion(10);
-    /// Adds online changes of nodes and node groups.
-    pub const V11: ClusterVersion = ClusterVersion(11);
-    /// Adds Redis commands, the Redis and HTTP ports, and eviction.
-    pub const V12: ClusterVersion = ClusterVersion(12);
-    /// Adds disk tables.
-    pub const V13: ClusterVersion = ClusterVersion(13);
-    /// Adds metadata locks, locking scans that see pending rows, and the `sql_profile` setting.
-    pub const V14: ClusterVersion = ClusterVersion(14);
-    /// Sends and stores changes of the catalog as deltas.
-    pub const V15: ClusterVersion = ClusterVersion(15);
-    /// Incremental checkpoints, and reads in a snapshot or by a unique key that a coordinator runs.
-    pub const V16: ClusterVersion = ClusterVersion(16);
-    /// Adds global indexes, reads from backup replicas, and changes of the number of replicas.
-    pub const V17: ClusterVersion = ClusterVersion(17);
-    /// Adds replication from MySQL, and the binary log.
-    pub const V18: ClusterVersion = ClusterVersion(18);
-    /// Adds Redis streams, HyperLogLog, geo commands, expiring hash fields and keyspace events.
-    pub const V19: ClusterVersion = ClusterVersion(19);
-    /// Adds blind transactions, and Redis commands whose replies the sender has assumed.
-    pub const V20: ClusterVersion = ClusterVersion(20);
-    /// Adds search indexes, vector and spatial columns, invisible columns and indexes, logical partitions, row expiry in SQL, events,
-    /// roles and column privileges.
-    pub const V21: ClusterVersion = ClusterVersion(21);
-    /// Adds the collations `utf8mb4_0900_as_ci` and `utf8mb4_0900_as_cs`.
-    pub const V22: ClusterVersion = ClusterVersion(22);
-    /// Adds atomic drops of partitions and of several objects, named HASH partitions, renaming of events, CHECK constraints on large
-    /// values, and the creation times of tables.
-    pub const V23: ClusterVersion = ClusterVersion(23);
-    /// Adds home nodes, combined nodes, and the heartbeats of API nodes.
+    /// That of release 0.1.0, whose stored formats are the oldest that can be read.
+    pub const FIRST: ClusterVersion = ClusterVersion(3);
+    /// That of release 0.1.3.
     pub const V24: ClusterVersion = ClusterVersion(24);
     /// Adds closed epochs, replies that wait for what they have read, the durability of tables and of the cluster, and the record of
     /// the nodes' certificates.
     pub const V25: ClusterVersion = ClusterVersion(25);
-    /// The oldest version that this build supports.
-    pub const OLDEST: ClusterVersion = ClusterVersion::V3;
+    /// The oldest version at which a cluster serves. One below it only waits to be finalized.
+    pub const OLDEST: ClusterVersion = ClusterVersion::V24;
     /// The newest version that this build supports. It announces this number in its handshakes.
     pub const NEWEST: ClusterVersion = ClusterVersion(PROTOCOL_VERSION);
 
-    /// Returns the version if this build supports it.
+    /// Returns the version if this build can read its formats.
     ///
     /// # Errors
     /// [`FormatError::Unsupported`] otherwise.
     pub fn check(self) -> Result<ClusterVersion, FormatError> {
-        match (ClusterVersion::OLDEST..=ClusterVersion::NEWEST).contains(&self) {
+        match (ClusterVersion::FIRST..=ClusterVersion::NEWEST).contains(&self) {
             true => Ok(self),
             false => Err(FormatError::Unsupported(self)),
         }
@@ -102,43 +60,27 @@ impl ClusterVersion {
 
     /// The reason to refuse a schema change that a rolled-back node could not read.
     pub fn objection(self, change: &CatalogChange) -> Option<Error> {
-        let (feature, since) = self.missing_feature(change)?;
-        Some(self.unsupported(&feature, since))
+        let feature = (self < ClusterVersion::V25).then(|| change.feature_of_version_25())??;
+        Some(self.unsupported(feature, ClusterVersion::V25))
     }
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
     pub fn objection_to_definition(self, table: &TableDef) -> Option<Error> {
-        if let Some((feature, since)) = self.missing_option(table) {
-            return Some(self.unsupported(feature, since));
-        }
-        if self < ClusterVersion::V21
-            && let Some(feature) = table.feature_of_version_21()
-        {
-            return Some(self.unsupported(feature, ClusterVersion::V21));
-        }
-        if self >= ClusterVersion::V9 {
-            return None;
-        }
-        let column = |at: &u16| table.column(*at);
-        // Earlier versions count four bytes for a character of any character set.
-        let is_long = |index: &IndexDef| {
-            let wide = index
-                .columns
-                .iter()
-                .map(|at| ColumnDef { collation: Collation::Binary, ..column(at).clone() });
-            wide.enumerate()
-                .map(|(position, wide)| wide.key_bytes(index.part(position).prefix))
-                .sum::<usize>()
-                > KEY_BYTES_MAX
-        };
-        let feature = if table.primary_key.iter().any(|at| column(at).column_type.is_float()) {
-            "a floating-point column in a primary key"
-        } else if table.indexes.iter().any(is_long) {
-            "an index of more than 768 characters"
-        } else {
-            return None;
-        };
-        Some(self.unsupported(feature, ClusterVersion::V9))
+        let newer = table.feature_of_version_25().filter(|_| self < ClusterVersion::V25);
+        let (feature, since) =
+            newer.map(|feature| (feature, 25)).or_else(|| replay::missing_feature(self.0, table))?;
+        Some(self.unsupported(feature, ClusterVersion(since)))
+    }
+
+    /// Says why a cluster of this version does not serve, if it is below [`ClusterVersion::OLDEST`].
+    pub fn awaited_migration(self) -> Option<String> {
+        (self < ClusterVersion::OLDEST).then(|| {
+            format!(
+                "the cluster has version {self}, and this release serves from version {}: stop all nodes, start them all with this release, \
+                 and run `twofold upgrade finalize`. Until then the previous release can still start",
+                ClusterVersion::OLDEST
+            )
+        })
     }
 
     /// The error for using `feature`, which was introduced in version `since`, at this version.
@@ -149,118 +91,37 @@ impl ClusterVersion {
         );
         Error::new(ErrorCode::NotSupported, text)
     }
+}
 
-    /// Names an option of `table` that this version lacks, with the version that introduced it.
-    fn missing_option(self, table: &TableDef) -> Option<(&'static str, ClusterVersion)> {
-        if self < ClusterVersion::V25 && table.durability.is_some() {
-            return Some(("a table's DURABILITY", ClusterVersion::V25));
+impl TableDef {
+    fn feature_of_version_25(&self) -> Option<&'static str> {
+        if self.durability.is_some() {
+            return Some("a table's DURABILITY");
         }
-        if self < ClusterVersion::V25
-            && table.columns.iter().any(|column| column.collation == Collation::AiCi)
-        {
-            return Some(("the collation `utf8mb4_0900_ai_ci` without contractions", ClusterVersion::V25));
-        }
-        if self < ClusterVersion::V23 && table.purge.is_some() {
-            return Some(("an unfinished DROP PARTITION", ClusterVersion::V23));
-        }
-        if self < ClusterVersion::V23 && table.pending_index.is_some() {
-            return Some(("an unfinished ADD FOREIGN KEY", ClusterVersion::V23));
-        }
-        if self < ClusterVersion::V23 && table.oldest_version() > 1 {
-            return Some(("a column that was dropped without a rebuild", ClusterVersion::V23));
-        }
-        let has_strength = |column: &ColumnDef| column.collation.strength() > Strength::Primary;
-        if self < ClusterVersion::V22 && table.columns.iter().any(has_strength) {
-            return Some(("an accent-sensitive collation", ClusterVersion::V22));
-        }
-        if self < ClusterVersion::V17 && table.has_global_index() {
-            return Some(("a global index", ClusterVersion::V17));
-        }
-        if self < ClusterVersion::V17 && table.reads_backups() {
-            return Some(("READ_BACKUP", ClusterVersion::V17));
-        }
-        if self < ClusterVersion::V13 && table.is_on_disk() {
-            return Some(("a disk table", ClusterVersion::V13));
-        }
-        (self < ClusterVersion::V12 && table.is_cache()).then_some(("eviction", ClusterVersion::V12))
+        let is_newer = |column: &ColumnDef| column.collation.since() == ClusterVersion::V25;
+        self.columns.iter().any(is_newer).then_some("the collation `utf8mb4_0900_ai_ci` without contractions")
     }
+}
 
-    /// Names a feature of `change` that this version lacks, with the version that introduced it.
-    fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
-        let option = match change {
+impl CatalogChange {
+    fn feature_of_version_25(&self) -> Option<&'static str> {
+        let of_table = |table: &Table| TableDef::from_stored(table).feature_of_version_25();
+        match self {
             CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
-                self.missing_option(&TableDef::from_stored(table))
+                of_table(table)
             }
-            CatalogChange::Redefine { tables, .. } => {
-                tables.iter().find_map(|change| self.missing_option(&TableDef::from_stored(&change.new)))
-            }
-            _ if self < ClusterVersion::V23 && CatalogDelta::drops_of(change).is_some() => {
-                Some(("dropping several objects at once", ClusterVersion::V23))
-            }
+            CatalogChange::Redefine { tables, .. } => tables.iter().find_map(|change| of_table(&change.new)),
             // Every replica applies a patch, and an older one would ignore these options.
-            CatalogChange::Patch(delta) if self < ClusterVersion::V25 => {
-                CatalogDelta::parse(delta).ok().and_then(|delta| {
-                    let of_tables = (delta.tables.iter())
-                        .find_map(|entry| self.missing_option(&TableDef::from_stored(&entry.table)));
-                    of_tables.or(delta.globals.map(|_| ("SET GLOBAL", ClusterVersion::V25)))
-                })
+            CatalogChange::Patch(delta) if CatalogDelta::drops_of(self).is_none() => {
+                let delta = CatalogDelta::parse(delta).ok()?;
+                delta
+                    .tables
+                    .iter()
+                    .find_map(|entry| of_table(&entry.table))
+                    .or(delta.globals.map(|_| "SET GLOBAL"))
             }
             _ => None,
-        };
-        if let Some((feature, since)) = option {
-            return Some((feature.into(), since));
         }
-        let columns = match change {
-            CatalogChange::CreateTable(table) => &table.columns,
-            CatalogChange::AddColumns { columns, .. } => columns,
-            CatalogChange::CreateView { .. } | CatalogChange::DropView(_) => {
-                return (self < ClusterVersion::V5).then(|| ("a view".into(), ClusterVersion::V5));
-            }
-            CatalogChange::TruncateTable(_) => {
-                return (self < ClusterVersion::V6)
-                    .then(|| ("truncating a table".into(), ClusterVersion::V6));
-            }
-            CatalogChange::AddParts(_) => {
-                return (self < ClusterVersion::V7)
-                    .then(|| ("a row of more than 1 MiB".into(), ClusterVersion::V7));
-            }
-            CatalogChange::CreateConstrained { .. }
-            | CatalogChange::ReplaceConstraints { .. }
-            | CatalogChange::DropReferenced(_)
-            | CatalogChange::TruncateReferenced(_) => {
-                return (self < ClusterVersion::V8)
-                    .then(|| ("a foreign key or CHECK constraint".into(), ClusterVersion::V8));
-            }
-            CatalogChange::Redefine { .. } => {
-                return (self < ClusterVersion::V8)
-                    .then(|| ("altering or renaming a table".into(), ClusterVersion::V8));
-            }
-            CatalogChange::CloseTable { .. } | CatalogChange::SwapTable(_) => {
-                return (self < ClusterVersion::V8)
-                    .then(|| ("rebuilding a table".into(), ClusterVersion::V8));
-            }
-            CatalogChange::Program(_) => {
-                return (self < ClusterVersion::V9)
-                    .then(|| ("a stored procedure, function or trigger".into(), ClusterVersion::V9));
-            }
-            CatalogChange::Patch(_) => {
-                return (self < ClusterVersion::V10)
-                    .then(|| ("restore or replication".into(), ClusterVersion::V10));
-            }
-            CatalogChange::DropTable(_)
-            | CatalogChange::CreateIndex { .. }
-            | CatalogChange::DropIndex { .. }
-            | CatalogChange::EndBuild { .. }
-            | CatalogChange::Advance { .. } => return None,
-        };
-        columns.iter().find_map(|column| {
-            if self < ClusterVersion::V8 && column.has_annotations() {
-                return Some((format!("the definition of column `{}`", column.name), ClusterVersion::V8));
-            }
-            let since = ColumnDef::from_stored(column).collation.since();
-            let feature = || format!("the collation of column `{}`", column.name);
-            (since > self).then(|| (feature(), since))
-        })
     }
 }
 
@@ -293,7 +154,7 @@ impl fmt::Display for FormatError {
                 f,
                 "format version {version} is not supported by this release, which reads versions {} to {}; run \
                  the release that wrote it",
-                ClusterVersion::OLDEST,
+                ClusterVersion::FIRST,
                 ClusterVersion::NEWEST
             ),
             FormatError::Malformed(malformed) => malformed.fmt(f),
@@ -336,7 +197,7 @@ fn put<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn put_header(version: ClusterVersion, out: &mut Vec<u8>) {
-    if version > ClusterVersion::V3 {
+    if version > ClusterVersion::FIRST {
         out.put_u8(HEADER_MARK);
         out.put_u16(version.0);
     }
@@ -348,7 +209,7 @@ pub(crate) fn put_header(version: ClusterVersion, out: &mut Vec<u8>) {
 /// Never: writing to a vector cannot fail.
 pub fn put_body<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
     match version {
-        ClusterVersion::V3 => value.write_v3(out),
+        ClusterVersion::FIRST => value.write_v3(out),
         _ => minicbor::encode(value, out).expect("writing to a vector cannot fail"),
     }
 }
@@ -356,7 +217,7 @@ pub fn put_body<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<
 pub(crate) fn split(bytes: &[u8]) -> (ClusterVersion, &[u8]) {
     match bytes {
         [HEADER_MARK, low, high, body @ ..] => (ClusterVersion(u16::from_le_bytes([*low, *high])), body),
-        _ => (ClusterVersion::V3, bytes),
+        _ => (ClusterVersion::FIRST, bytes),
     }
 }
 
@@ -379,7 +240,7 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, FormatError> {
 /// # Errors
 /// As [`decode`].
 pub fn decode_body<T: Versioned>(version: ClusterVersion, body: &[u8]) -> Result<T, FormatError> {
-    if version.check()? == ClusterVersion::V3 {
+    if version.check()? == ClusterVersion::FIRST {
         let mut reader = Reader::new(body, type_name::<T>());
         let value = T::read_v3(&mut reader)?;
         reader.finish()?;

@@ -2,7 +2,7 @@
 //!
 //! A global index is an ordered index with an *entry table*, which has the ID of the index. An entry consists of a digest of the
 //! indexed values, which places it, and the primary key of its row. Entries are maintained like those of a
-//! [unique index](crate::unique). Requires cluster version 17.
+//! [unique index](crate::unique).
 
 use crate::{
     catalog::{IndexDef, TableDef},

@@ -281,7 +281,7 @@ impl NodeId {
 
 /// A transaction: the client session that began it (the incarnation of the client's thread) and its number there.
 ///
-/// Also breaks ties of age in wound-wait.
+/// Also breaks ties of age between the transactions of a deadlock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct TransactionId {
     /// The client session.

@@ -1,4 +1,4 @@
-//! What a data node reports about its capacity and its recent requests. From cluster version 17, this follows a `UsageConf`.
+//! What a data node reports about its capacity and its recent requests. This follows a `UsageConf`.
 
 use std::collections::BTreeMap;
 

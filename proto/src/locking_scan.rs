@@ -1,4 +1,4 @@
-//! Steps of an index scan whose rows a transaction is about to lock. See `docs/internals/transactions.md`. Requires cluster version 14.
+//! Steps of an index scan whose rows a transaction is about to lock. See `docs/internals/transactions.md`.
 //!
 //! Such a step takes no locks. It is a `RangeReq` with a [`LockingProgram`], and the result of each of its rows is a [`Candidate`].
 

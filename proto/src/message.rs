@@ -151,7 +151,7 @@ kinds! {
     DecideConf = 40;
 
     /// Primary to replica: a [`WriteSetHeader`], its images, then the [reply](crate::reply) if the partition keeps it.
-    /// From cluster version 23, the flag 1 makes it a `PrepareConf` as well, for a TC that is the only other replica.
+    /// The flag 1 makes it a `PrepareConf` as well, for a TC that is the only other replica.
     WriteSetReq = 41;
     /// Primary to replica: a [`DecideOrd`].
     DecideOrd = 42;
@@ -183,23 +183,23 @@ kinds! {
     /// The answer to [`Subject::Evictions`], in bincode: the request's number and [`Report::evictions`].
     EvictionsConf = 140;
 
-    /// Between buddies, from cluster version 13, in bincode: asks for a row of a disk table that is damaged at the sender.
+    /// Between buddies, in bincode: asks for a row of a disk table that is damaged at the sender.
     RepairReq = 141;
     /// The answer, followed by the row's body if it was found.
     RepairConf = 142;
-    /// Between workers, from cluster version 13, in bincode: whether the sender's disk has room for disk tables.
+    /// Between workers, in bincode: whether the sender's disk has room for disk tables.
     SpaceOrd = 143;
     /// The answer to [`Subject::DiskTables`], in bincode: the request's number, the worker's statistics and its cold rows by table.
     DiskTablesConf = 144;
 
-    /// Client to primary, from cluster version 5: a [`QueryReq`].
+    /// Client to primary: a [`QueryReq`].
     QueryReq = 54;
     /// The answer: a [`QueryConf`].
     QueryConf = 55;
     /// The refusal: a [`QueryRef`].
     QueryRef = 56;
 
-    /// Node to node: u64 the sender's time when it sent it. From cluster version 24 also API node to worker: the sessions of its
+    /// Node to node: u64 the sender's time when it sent it. Also API node to worker: the sessions of its
     /// threads, in bincode.
     HeartbeatReq = 60;
     /// The answer: that time.
@@ -225,7 +225,7 @@ kinds! {
     RaftOrd = 76;
     /// Management leader to a node that may not join, or must stop: a bincode [`StopOrd`].
     StopOrd = 77;
-    /// Management nodes to data nodes: a life that is provably gone, a bincode [`GoneOrd`]. From cluster version 24 also the
+    /// Management nodes to data nodes: a life that is provably gone, a bincode [`GoneOrd`]. Also the
     /// session that sends an API node's heartbeats, when its connection has closed.
     GoneRep = 78;
     /// Management node with an empty directory to another: what is it that I may have promised?
@@ -239,7 +239,7 @@ kinds! {
     /// Management node to another that has connected to it: u16, the newest cluster version that the sender supports.
     VersionRep = 83;
 
-    /// From cluster version 6, like all later kinds. Client to worker, or TC to primary: [`LockOptions`], then the kind
+    /// Client to worker, or TC to primary: [`LockOptions`], then the kind
     /// and body of a `TransactionReq`, `WriteReq` or `ExecuteReq`.
     LockingReq = 90;
     /// Primary to TC, if an operation of a [`TENTATIVE`] request would have to wait: its u16 index, then an `ExecuteConf`
@@ -266,7 +266,7 @@ kinds! {
     /// Client to a worker that has the pin: a [`SnapshotReq`].
     SnapshotReq = 101;
 
-    /// From cluster version 10, like all later kinds. Client to node: a bincode request number and [`StreamRequest`].
+    /// Client to node: a bincode request number and [`StreamRequest`].
     StreamReq = 110;
     /// The answer: in bincode, that number and a [`StreamReply`] or an error; then the reply's data.
     StreamConf = 111;
@@ -275,7 +275,7 @@ kinds! {
     /// Client to the workers that have its pins: the u64 version of a catalog that it has just adopted.
     ClientCatalogOrd = 113;
 
-    /// From cluster version 11, like all later kinds. Data or management node to management node: the sender's versioned configuration, once its
+    /// Data or management node to management node: the sender's versioned configuration, once its
     /// node lists have been changed online.
     NodesRep = 114;
     /// Data node to management nodes, during a topology change: a bincode [`StepOrd`].

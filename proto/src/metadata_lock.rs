@@ -1,4 +1,4 @@
-//! Metadata locks, which order SQL statements and schema changes. See `docs/internals/locking.md`. Requires cluster version 14.
+//! Metadata locks, which order SQL statements and schema changes. See `docs/internals/locking.md`.
 //!
 //! ```text
 //! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, 8 has a snapshot, intent in the high half),
@@ -67,12 +67,10 @@ pub enum Intent {
     /// [waits to read](Binding::waits_to_read), it also holds the index's table.
     Entry = 7,
     /// The client has tested the row against the CHECK constraints of the binding's catalog, because it has values in parts.
-    /// Requires cluster version 23.
     Checked = 8,
-    /// A [range write](crate::range_write) that also locks its ranges. Requires cluster version 23.
+    /// A [range write](crate::range_write) that also locks its ranges.
     Ranges = 9,
     /// The first operation of an [upsert](crate::unique::Lookups::Upsert). The read of an entry also holds the index's table.
-    /// Requires cluster version 23.
     Upsert = 10,
 }
 
@@ -156,9 +154,9 @@ impl Binding {
     }
 
     /// Like [`Binding::encode`]. With a snapshot, the operation must be a statement's read without a lock. It then fails if its row has changed
-    /// since. Requires cluster version 16.
+    /// since.
     ///
-    /// From cluster version 23, it can also be a reader's [`MetadataRequest::Hold`]. That never waits, and fails if a gate has stopped
+    /// It can also be a reader's [`MetadataRequest::Hold`]. That never waits, and fails if a gate has stopped
     /// the table's readers at any time since.
     pub fn encode_in(self, snapshot: Option<Optimistic>, operation: &Operation, out: &mut Vec<u8>) {
         let Some(snapshot) = snapshot else { return self.encode(operation, out) };
@@ -169,7 +167,7 @@ impl Binding {
     }
 }
 
-/// States that no other table had the name by which a native client knows the table of a write. Requires cluster version 23.
+/// States that no other table had the name by which a native client knows the table of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NameCheck {
     /// The version of the catalog in which the client has checked that.

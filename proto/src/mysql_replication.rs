@@ -1,4 +1,4 @@
-//! The catalog's part in replication from and to MySQL, from cluster version 18. See `docs/internals/binary-log.md`.
+//! The catalog's part in replication from and to MySQL. See `docs/internals/binary-log.md`.
 //!
 //! As with the SQL settings, the values are the column defaults of tables, because [`Catalog`] has no fields for them.
 

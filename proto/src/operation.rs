@@ -4,7 +4,7 @@
 //! operation: u8 kind, u8 flags, u16 bytes of the key, u32 table, u32 version of the schema, 16 bytes hash,
 //!            u32 bytes of the body, key, body
 //! flags:     bits 0–1: lock that a Read or LockRange takes (0 none, 1 shared, 2 exclusive); the others are 0
-//! body:      from cluster version 14, optionally a binding (crate::metadata_lock); then
+//! body:      optionally a binding (crate::metadata_lock); then
 //!            nothing, or u8 parts and those that it says, in this order:
 //!            1   conditions: u32 bytes, list (crate::filter)
 //!            2   expiry: u64
@@ -14,13 +14,13 @@
 //!            32  row to put (Insert, Write): u32 bytes, body of the row (crate::row);
 //!                which rows (LockRange): u32 bytes, crate::range_lock
 //!            64  assignments (Update; Write, for a row that exists): u32 bytes, assignments;
-//!                (Delete, from cluster version 8) the row moves: the next operation inserts it with these changes, so that
+//!                (Delete) the row moves: the next operation inserts it with these changes, so that
 //!                foreign keys act as on an update
 //!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::aggregate)
 //! assignment: u8 what, u16 column, value; the value of 5 and 6 is unsigned
 //!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it,
-//!            7 set if the assignments before it have changed the row (from cluster version 14),
-//!            8 set to the result of the expression that the value encodes (from cluster version 15)
+//!            7 set if the assignments before it have changed the row,
+//!            8 set to the result of the expression that the value encodes
 //! ```
 //!
 //! What is executed, and in which order, stands with the code that does it, in the storage crate.
@@ -28,7 +28,6 @@
 use crate::{
     aggregate::Aggregates,
     filter::{Filter, FilterBuilder},
-    format::ClusterVersion,
     ids::TableId,
     key::distribution_hash,
     limits::{COLUMNS_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX},
@@ -607,25 +606,12 @@ impl Operation {
         self
     }
 
-    /// Adds an assignment that applies only if the earlier ones have changed the row. Requires cluster version 14.
+    /// Adds an assignment that applies only if the earlier ones have changed the row.
     pub fn set_if_changed(&mut self, column: u16, value: &ValueRef<'_>) -> &mut Operation {
         self.add_assignment(SET_IF_CHANGED, column, value)
     }
 
-    /// Adds the assignment of ON UPDATE. Before cluster version 14, it applies even if the row has not changed.
-    pub fn set_on_update(
-        &mut self,
-        column: u16,
-        value: ValueRef<'_>,
-        version: ClusterVersion,
-    ) -> &mut Operation {
-        match version >= ClusterVersion::V14 {
-            true => self.set_if_changed(column, &value),
-            false => self.assign(column, Change::Set(value)),
-        }
-    }
-
-    /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions). Requires cluster version 15.
+    /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions).
     pub fn set_computed(&mut self, column: u16, expression: &[u8]) -> &mut Operation {
         self.add_assignment(SET_COMPUTED, column, &expression.into())
     }

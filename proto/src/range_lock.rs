@@ -76,7 +76,7 @@ impl LockedRange {
 
 impl Operation {
     /// Keeps transactions that begin at `timestamp` or later from starting to write to a table, so that a lock on the whole
-    /// table can follow. It waits for nothing and guarantees nothing about the rows. Requires cluster version 9.
+    /// table can follow. It waits for nothing and guarantees nothing about the rows.
     pub fn lock_gate(schema: &Schema, timestamp: u64) -> Operation {
         let mut row = vec![1, GATE];
         row.put_u64(timestamp);
@@ -87,7 +87,7 @@ impl Operation {
     }
 }
 
-/// Gives up the lock on a key that the transaction has not written. Requires cluster version 14.
+/// Gives up the lock on a key that the transaction has not written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Release<'a> {
     /// A lock that the transaction already held before the request with this number stays.

@@ -1,5 +1,5 @@
 //! An update or delete of the rows in ranges of an index, which the primaries find themselves. See
-//! `docs/internals/range-writes.md`. Requires cluster version 15.
+//! `docs/internals/range-writes.md`.
 //!
 //! ```text
 //! request: u8 0, u8 18, a RangeWrite

@@ -1,4 +1,4 @@
-//! A cluster's role in replication between clusters, from cluster version 10. See `docs/operating/replication.md`.
+//! A cluster's role in replication between clusters. See `docs/operating/replication.md`.
 
 use std::collections::BTreeMap;
 

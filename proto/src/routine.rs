@@ -1,5 +1,4 @@
-//! The envelope of a request that runs statements of a stored procedure at the TC. See `docs/internals/routines.md`. Requires
-//! cluster version 16.
+//! The envelope of a request that runs statements of a stored procedure at the TC. See `docs/internals/routines.md`.
 //!
 //! ```text
 //! request: u8 0, u8 17, the call

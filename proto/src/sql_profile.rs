@@ -31,7 +31,7 @@ pub enum SqlProfile {
     #[default]
     #[n(0)]
     Twofold,
-    /// The defaults of MySQL with InnoDB, which new clusters have. Requires cluster version 14.
+    /// The defaults of MySQL with InnoDB, which new clusters have.
     #[n(1)]
     Innodb,
 }
@@ -66,7 +66,7 @@ pub struct SqlSettings {
     /// Whether `lock_wait_timeout_ms` is given, in a file or online.
     #[n(3)]
     pub has_lock_wait_timeout: bool,
-    /// `read_only`, which applies to all protocols. Requires cluster version 15.
+    /// `read_only`, which applies to all protocols.
     #[n(4)]
     pub is_read_only: bool,
     /// The profile that the cluster had when it reached version 25, which applies unless another is set. `None` before that version.

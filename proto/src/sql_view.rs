@@ -8,7 +8,7 @@ pub const VIEWS_MAX: usize = 20_000;
 /// Bytes of text in one view's definition.
 pub const VIEW_BYTES_MAX: usize = 256 << 10;
 
-/// A stored query. Requires cluster version 5.
+/// A stored query.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct SqlView {
     /// In the same form and namespace as the names of tables.

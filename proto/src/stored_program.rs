@@ -136,7 +136,7 @@ impl ProgramKey {
     }
 }
 
-/// A procedure, function or trigger. Requires cluster version 9.
+/// A procedure, function or trigger.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct StoredProgram {
     /// Its kind.

@@ -19,7 +19,6 @@ const NUMBER_BITS: u32 = 44;
 /// The batches that a cluster can move in its lifetime.
 pub const SWITCHES_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
-/// Requires cluster version 11.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Topology {
     /// By ascending ID.

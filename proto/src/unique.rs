@@ -117,7 +117,7 @@ pub fn named_row(read: &ResultRef<'_>) -> Result<Option<Vec<u8>>, Malformed> {
 /// A statement in which the TC finds rows by their entries.
 #[derive(Clone, Copy, Debug)]
 pub enum Lookups<'a> {
-    /// Reads rows. Requires cluster version 16.
+    /// Reads rows.
     ///
     /// Its first half are reads of entries, with [`Intent::Entry`]. Its second half are copies of one read without a key, which the TC
     /// runs on each row that an entry names. The results of those rows follow the entries' without gaps, and the rest are empty.
@@ -128,10 +128,10 @@ pub enum Lookups<'a> {
         entries: &'a [u8],
         /// The encoded read of a row.
         row: &'a [u8],
-        /// Whether the reads take locks, which those of a single entry can from cluster version 23.
+        /// Whether the reads take locks, which those of a single entry can.
         locks: bool,
     },
-    /// Updates the first duplicate of a new row, or else inserts that row. Requires cluster version 23.
+    /// Updates the first duplicate of a new row, or else inserts that row.
     ///
     /// It consists of pairs of a locking read and an update, followed by the insert. The first operation has [`Intent::Upsert`]. Each
     /// read is of the new row's primary key or of one of its entries. The TC runs the reads in order until one finds a row, and then

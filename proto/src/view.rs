@@ -87,7 +87,7 @@ pub struct View {
     /// How long leases last.
     #[n(6)]
     pub leases: Leases,
-    /// `None` until node groups or placement are first changed. Requires cluster version 11.
+    /// `None` until node groups or placement are first changed.
     #[cbor(n(7), decode_with = "crate::format::strict")]
     #[serde(skip)]
     pub topology: Option<Box<Topology>>,

@@ -1,4 +1,4 @@
-//! The MySQL servers that replicate from this cluster after a cutover, from cluster version 24. See `docs/internals/binary-log.md`.
+//! The MySQL servers that replicate from this cluster after a cutover. See `docs/internals/binary-log.md`.
 
 use std::{collections::BTreeSet, ops::Range};
 

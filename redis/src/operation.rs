@@ -45,7 +45,7 @@ const ASSUMES_OK: u8 = 8;
 const ASSUMES_ONE: u8 = 16;
 const MISSES_BYTES: usize = size_of::<u16>();
 
-/// A reply that the sender of a command has acted on without waiting for it. Requires cluster version 20.
+/// A reply that the sender of a command has acted on without waiting for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assumed {
     /// `OK`.
@@ -65,7 +65,7 @@ impl Assumed {
     }
 }
 
-/// What the commands of a [`Program`] can start with. Requires cluster version 19.
+/// What the commands of a [`Program`] can start with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// Whether the replies end with the number of reads that did not find the key. See [`Outcome::misses`].

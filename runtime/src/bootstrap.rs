@@ -23,12 +23,15 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// So many rounds without a config are worth a line in the log; then twice as many, and so on.
 const ROUNDS_LOGGED: u32 = 25;
+/// A node announces itself to a cluster that awaits its migration once in so many rounds.
+const ROUNDS_ANNOUNCED: u32 = 5;
 
 /// Asks the management nodes at these addresses (host:port) in turn, until one of them gives the config. Blocks;
-/// while no management node has one there is nothing else to do.
-pub fn learn_config(addresses: &[String], credentials: &Credentials) -> ClusterConfig {
+/// while no management node has one there is nothing else to do. `node` is the caller.
+pub fn learn_config(addresses: &[String], credentials: &Credentials, node: NodeId) -> ClusterConfig {
     for round in 0u32.. {
-        let failures = match ask_all(addresses, credentials) {
+        let announced = Some(node).filter(|_| round % ROUNDS_ANNOUNCED == 0);
+        let failures = match ask_all(addresses, credentials, announced) {
             Ok(config) => return config,
             Err(failures) => failures,
         };
@@ -55,7 +58,7 @@ pub fn try_learn_config(
 ) -> Result<ClusterConfig, String> {
     let end = Instant::now() + patience;
     loop {
-        let failures = match ask_all(addresses, credentials) {
+        let failures = match ask_all(addresses, credentials, None) {
             Ok(config) => return Ok(config),
             Err(failures) => failures,
         };
@@ -66,10 +69,14 @@ pub fn try_learn_config(
     }
 }
 
-fn ask_all(addresses: &[String], credentials: &Credentials) -> Result<ClusterConfig, String> {
+fn ask_all(
+    addresses: &[String],
+    credentials: &Credentials,
+    announced: Option<NodeId>,
+) -> Result<ClusterConfig, String> {
     let mut failures = Vec::new();
     for address in addresses {
-        match ask(address, credentials) {
+        match ask(address, credentials, announced) {
             Ok(config) => return Ok(config),
             Err(failure) => failures.push(failure),
         }
@@ -77,7 +84,7 @@ fn ask_all(addresses: &[String], credentials: &Credentials) -> Result<ClusterCon
     Err(failures.join("; "))
 }
 
-fn ask(address: &str, credentials: &Credentials) -> Result<ClusterConfig, String> {
+fn ask(address: &str, credentials: &Credentials, announced: Option<NodeId>) -> Result<ClusterConfig, String> {
     let named = |error: &dyn fmt::Display| {
         let text = error.to_string();
         if text.contains(address) { text } else { format!("{address}: {text}") }
@@ -93,7 +100,14 @@ fn ask(address: &str, credentials: &Credentials) -> Result<ClusterConfig, String
     };
     let body = receive_once(address, credentials, &hello, Kind::ConfigOrd as u8, ASK_TIMEOUT)
         .map_err(|error| named(&error))?;
-    format::decode(&body).map_err(|error| named(&error))
+    let config: ClusterConfig = format::decode(&body).map_err(|error| named(&error))?;
+    let Some(reason) = format::version_of(&body).awaited_migration() else { return Ok(config) };
+    if let Some(node) = announced {
+        // The management node notes the attempt, and refuses it.
+        let hello = Hello { cluster: config.name, from: Endpoint::new(node, WorkerId::ASIDE), ..hello };
+        _ = receive_once(address, credentials, &hello, Kind::ConfigOrd as u8, ASK_TIMEOUT);
+    }
+    Err(named(&reason))
 }
 
 #[cfg(test)]
@@ -108,7 +122,6 @@ mod tests {
         ids::Epoch,
         link::{HelloReply, Link, MAGIC},
         links::Links,
-        message::put_control,
     };
 
     use super::*;
@@ -142,7 +155,7 @@ mod tests {
         // Something else comes first, in a frame of its own.
         link.send(Kind::ViewOrd as u8, 0, |out| out.push(7));
         link.seal(Epoch(0), true);
-        link.send(Kind::ConfigOrd as u8, 0, |out| put_control(out, &config()));
+        link.send_versioned(Kind::ConfigOrd, format::ClusterVersion::OLDEST, &config());
         link.seal(Epoch(0), true);
         stream
             .write_all(&HelloReply::Accepted { incarnation: Incarnation(5), received: 0 }.encode())
@@ -160,11 +173,11 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let server = thread::spawn(move || serve(&listener));
         let open = Credentials::default();
-        assert_eq!(learn_config(&[unused.to_string(), address.to_string()], &open), config());
+        assert_eq!(learn_config(&[unused.to_string(), address.to_string()], &open, NodeId(11)), config());
         server.join().unwrap();
         let late = try_learn_config(&[unused.to_string()], &open, Duration::ZERO).unwrap_err();
         assert!(late.starts_with(&unused.to_string()), "{late}");
-        let refused = ask(&unused.to_string(), &open).unwrap_err();
+        let refused = ask(&unused.to_string(), &open, None).unwrap_err();
         assert!(refused.starts_with(&unused.to_string()), "{refused}");
     }
 }

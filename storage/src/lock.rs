@@ -1,9 +1,6 @@
 //! A worker's shared and exclusive key locks. A key can be locked whether or not its row exists.
 //!
-//! After [`LockTable::grant_in_arrival_order`], requests are granted first come, first served, and the caller must detect
-//! deadlocks. Before that call, the table uses wound-wait (Rosenkrantz, Stearns and Lewis, "System level concurrency control
-//! for distributed database systems", 1978): an older requester aborts younger holders that are not prepared, and waiters are
-//! queued oldest first. Wound-wait needs no deadlock detection, but it can abort transactions that are not deadlocked.
+//! Requests are granted first come, first served, and the caller must detect deadlocks.
 
 use std::collections::BTreeSet;
 
@@ -59,8 +56,6 @@ pub enum Acquired {
     Granted(LockId),
     /// The request stands in the queue.
     Waits(LockId),
-    /// This younger holder is in the way: wound it, then ask again.
-    Wound(Owner),
 }
 
 /// What a change let through; the caller owns the buffer and reuses it.
@@ -76,7 +71,6 @@ pub struct Woken {
 struct Holder {
     owner: Owner,
     mode: Mode,
-    age: Age,
     prepared: bool,
     /// See [`LockTable::list`].
     listed: bool,
@@ -92,7 +86,6 @@ const NEVER: u64 = u64::MAX;
 struct Waiter {
     owner: Owner,
     mode: Mode,
-    age: Age,
 }
 
 /// Those who wait for a lock.
@@ -179,7 +172,7 @@ impl Lock {
 #[derive(Debug, Default)]
 pub struct LockTable {
     slots: Slots,
-    in_arrival_order: bool,
+
     /// For the simulator: how often a lock was requested, prepared or released.
     #[cfg(feature = "mutations")]
     pub operations: u64,
@@ -189,17 +182,6 @@ impl LockTable {
     /// No locks.
     pub fn new() -> LockTable {
         LockTable::default()
-    }
-
-    /// Replaces wound-wait by queues in arrival order, for good.
-    pub fn grant_in_arrival_order(&mut self) {
-        self.in_arrival_order = true;
-    }
-
-    /// Whether that has happened.
-    #[inline]
-    pub fn is_in_arrival_order(&self) -> bool {
-        self.in_arrival_order
     }
 
     /// Frees some of the memory that a large transaction has left behind.
@@ -229,7 +211,7 @@ impl LockTable {
     }
 
     /// Asks for a lock. An owner has at most one request waiting.
-    pub fn acquire(&mut self, key: &LockKey<'_>, owner: Owner, mode: Mode, age: Age) -> Acquired {
+    pub fn acquire(&mut self, key: &LockKey<'_>, owner: Owner, mode: Mode) -> Acquired {
         #[cfg(feature = "mutations")]
         {
             self.operations += 1;
@@ -239,34 +221,12 @@ impl LockTable {
         if lock.holders.iter().any(|holder| holder.owner == owner && holder.mode >= mode) {
             return Acquired::Granted(id);
         }
-        if self.in_arrival_order {
-            if lock.admits(owner, mode) {
-                Self::hold(lock, owner, mode, age);
-                return Acquired::Granted(id);
-            }
-            let place = if lock.mode_of(owner).is_some() { 0 } else { lock.waiters().len() };
-            lock.queue().waiters.insert(place, Waiter { owner, mode, age });
-            return Acquired::Waits(id);
-        }
-        let in_the_way = |holder: &&Holder| {
-            holder.owner != owner && (mode == Mode::Exclusive || holder.mode == Mode::Exclusive)
-        };
-        if let Some(younger) =
-            lock.holders.iter().filter(in_the_way).find(|holder| !holder.prepared && age < holder.age)
-        {
-            return Acquired::Wound(younger.owner);
-        }
-        let older_waits = lock
-            .waiters()
-            .iter()
-            .any(|waiter| waiter.age < age && (mode == Mode::Exclusive || waiter.mode == Mode::Exclusive));
-        if !older_waits && lock.compatible(owner, mode) {
-            Self::hold(lock, owner, mode, age);
+        if lock.admits(owner, mode) {
+            Self::hold(lock, owner, mode);
             return Acquired::Granted(id);
         }
-        let waiters = &mut lock.queue().waiters;
-        let place = waiters.partition_point(|waiter| waiter.age < age);
-        waiters.insert(place, Waiter { owner, mode, age });
+        let place = if lock.mode_of(owner).is_some() { 0 } else { lock.waiters().len() };
+        lock.queue().waiters.insert(place, Waiter { owner, mode });
         Acquired::Waits(id)
     }
 
@@ -367,13 +327,12 @@ impl LockTable {
         self.slots.get(id.0).holders.iter().map(|holder| holder.owner)
     }
 
-    fn hold(lock: &mut Lock, owner: Owner, mode: Mode, age: Age) {
+    fn hold(lock: &mut Lock, owner: Owner, mode: Mode) {
         match lock.holders.iter_mut().find(|holder| holder.owner == owner) {
             Some(holder) => holder.mode = holder.mode.max(mode),
             None => lock.holders.push(Holder {
                 owner,
                 mode,
-                age,
                 prepared: false,
                 listed: false,
                 since: 0,
@@ -386,21 +345,17 @@ impl LockTable {
     ///
     /// # Panics
     /// Panics if somebody holds it.
-    pub fn hold_prepared(&mut self, key: &LockKey<'_>, owner: Owner, age: Age, pending: u32) -> LockId {
+    pub fn hold_prepared(&mut self, key: &LockKey<'_>, owner: Owner, pending: u32) -> LockId {
         #[cfg(feature = "mutations")]
         {
             self.operations += 1;
         }
         let id = self.find(key).unwrap_or_else(|| LockId(self.slots.insert(key)));
         let lock = self.slots.get_mut(id.0);
-        assert!(
-            lock.holders.is_empty(),
-            "two prepared transactions write one key: {lock:?}, {owner} {age:?}"
-        );
+        assert!(lock.holders.is_empty(), "two prepared transactions write one key: {lock:?}, {owner}");
         lock.holders.push(Holder {
             owner,
             mode: Mode::Exclusive,
-            age,
             prepared: true,
             listed: true,
             since: 0,
@@ -410,7 +365,7 @@ impl LockTable {
         id
     }
 
-    /// From now on the owner's hold cannot be wounded.
+    /// Notes that the owner can no longer abort by itself.
     pub fn set_prepared(&mut self, id: LockId, owner: Owner) {
         #[cfg(feature = "mutations")]
         {
@@ -449,12 +404,12 @@ impl LockTable {
 
     fn grant(&mut self, id: LockId, woken: &mut Woken) {
         let lock = self.slots.get_mut(id.0);
-        while let Some(&Waiter { owner, mode, age }) = lock.waiters().first() {
+        while let Some(&Waiter { owner, mode }) = lock.waiters().first() {
             if !lock.compatible(owner, mode) {
                 break;
             }
             lock.queue().waiters.remove(0);
-            Self::hold(lock, owner, mode, age);
+            Self::hold(lock, owner, mode);
             woken.granted.push((id, owner));
         }
         if lock.is_unused() {
@@ -518,22 +473,9 @@ impl LockTable {
         for lock in live {
             let exclusive = lock.holders.iter().any(|holder| holder.mode == Mode::Exclusive);
             assert!(!exclusive || lock.holders.len() == 1, "an exclusive lock is shared: {lock:?}");
-            if self.in_arrival_order {
-                let is_stuck =
-                    lock.waiters().first().is_some_and(|first| lock.compatible(first.owner, first.mode));
-                assert!(!is_stuck, "the first waiter could have the lock: {lock:?}");
-                continue;
-            }
-            assert!(lock.waiters().is_sorted_by_key(|waiter| waiter.age), "waiters out of age: {lock:?}");
-            for waiter in lock.waiters() {
-                let compatible = |holder: &Holder| {
-                    holder.owner == waiter.owner
-                        || holder.age < waiter.age
-                        || holder.prepared
-                        || (holder.mode == Mode::Shared && waiter.mode == Mode::Shared)
-                };
-                assert!(lock.holders.iter().all(compatible), "waits for a younger one: {lock:?}");
-            }
+            let is_stuck =
+                lock.waiters().first().is_some_and(|first| lock.compatible(first.owner, first.mode));
+            assert!(!is_stuck, "the first waiter could have the lock: {lock:?}");
         }
     }
 }
@@ -546,21 +488,13 @@ mod tests {
 
     const KEY: LockKey<'_> = LockKey { table: TableId(1), partition: PartitionId(2), tag: 7, key: b"k" };
 
-    fn age(n: u64) -> Age {
-        (n, TransactionId::default())
-    }
-
     #[test]
     fn shared_locks_go_together_and_exclusive_ones_alone() {
         let mut locks = LockTable::new();
-        let Acquired::Granted(id) = locks.acquire(&KEY, 1, Mode::Shared, age(1)) else { panic!() };
-        assert_eq!(locks.acquire(&KEY, 2, Mode::Shared, age(2)), Acquired::Granted(id));
-        assert_eq!(locks.acquire(&KEY, 3, Mode::Exclusive, age(3)), Acquired::Waits(id));
-        assert_eq!(
-            locks.acquire(&KEY, 4, Mode::Shared, age(4)),
-            Acquired::Waits(id),
-            "behind an older waiter"
-        );
+        let Acquired::Granted(id) = locks.acquire(&KEY, 1, Mode::Shared) else { panic!() };
+        assert_eq!(locks.acquire(&KEY, 2, Mode::Shared), Acquired::Granted(id));
+        assert_eq!(locks.acquire(&KEY, 3, Mode::Exclusive), Acquired::Waits(id));
+        assert_eq!(locks.acquire(&KEY, 4, Mode::Shared), Acquired::Waits(id), "behind an earlier waiter");
         let mut woken = Woken::default();
         locks.release(id, 1, &mut woken);
         assert_eq!(woken, Woken::default());
@@ -573,29 +507,14 @@ mod tests {
     }
 
     #[test]
-    fn the_older_wounds_and_a_prepared_holder_is_waited_for() {
+    fn requests_are_granted_in_order_and_upgrades_go_first() {
         let mut locks = LockTable::new();
-        let Acquired::Granted(id) = locks.acquire(&KEY, 9, Mode::Exclusive, age(9)) else { panic!() };
-        assert_eq!(locks.acquire(&KEY, 5, Mode::Shared, age(5)), Acquired::Wound(9));
-        locks.set_prepared(id, 9);
-        assert_eq!(locks.acquire(&KEY, 5, Mode::Shared, age(5)), Acquired::Waits(id));
-        assert_eq!(locks.acquire(&KEY, 3, Mode::Exclusive, age(3)), Acquired::Waits(id));
-        locks.observe(id, 77);
-        let mut woken = Woken::default();
-        locks.release(id, 9, &mut woken);
-        assert_eq!((woken.granted, woken.observers), (vec![(id, 3)], vec![77]), "the oldest first");
-    }
-
-    #[test]
-    fn in_arrival_order_age_does_not_count_and_upgrades_go_first() {
-        let mut locks = LockTable::new();
-        locks.grant_in_arrival_order();
-        let Acquired::Granted(id) = locks.acquire(&KEY, 9, Mode::Shared, age(9)) else { panic!() };
-        assert_eq!(locks.acquire(&KEY, 8, Mode::Shared, age(8)), Acquired::Granted(id));
-        assert_eq!(locks.acquire(&KEY, 5, Mode::Exclusive, age(5)), Acquired::Waits(id));
+        let Acquired::Granted(id) = locks.acquire(&KEY, 9, Mode::Shared) else { panic!() };
+        assert_eq!(locks.acquire(&KEY, 8, Mode::Shared), Acquired::Granted(id));
+        assert_eq!(locks.acquire(&KEY, 5, Mode::Exclusive), Acquired::Waits(id));
         assert_eq!(locks.peek(&KEY, 1, Mode::Shared), (false, None));
-        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive, age(1)), Acquired::Waits(id));
-        assert_eq!(locks.acquire(&KEY, 9, Mode::Exclusive, age(9)), Acquired::Waits(id));
+        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive), Acquired::Waits(id));
+        assert_eq!(locks.acquire(&KEY, 9, Mode::Exclusive), Acquired::Waits(id));
         let mut woken = Woken::default();
         for owner in [8, 9, 5] {
             locks.release(id, owner, &mut woken);
@@ -609,8 +528,7 @@ mod tests {
         let mut locks = LockTable::new();
         for _ in 0..2 {
             let key = |tag| LockKey { tag, ..KEY };
-            let ids: Vec<_> =
-                (0..1000).map(|tag| locks.acquire(&key(tag), 1, Mode::Shared, age(1))).collect();
+            let ids: Vec<_> = (0..1000).map(|tag| locks.acquire(&key(tag), 1, Mode::Shared)).collect();
             assert_eq!(locks.len(), 1000);
             for (tag, acquired) in (0..).zip(ids) {
                 let id = locks.find(&key(tag)).unwrap();
@@ -625,14 +543,14 @@ mod tests {
     #[test]
     fn a_shared_holder_upgrades_when_alone() {
         let mut locks = LockTable::new();
-        let Acquired::Granted(id) = locks.acquire(&KEY, 1, Mode::Shared, age(1)) else { panic!() };
-        locks.acquire(&KEY, 2, Mode::Shared, age(2));
-        assert_eq!(locks.acquire(&KEY, 2, Mode::Exclusive, age(2)), Acquired::Waits(id));
-        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive, age(1)), Acquired::Wound(2));
+        let Acquired::Granted(id) = locks.acquire(&KEY, 1, Mode::Shared) else { panic!() };
+        locks.acquire(&KEY, 2, Mode::Shared);
+        assert_eq!(locks.acquire(&KEY, 2, Mode::Exclusive), Acquired::Waits(id));
+
         let mut woken = Woken::default();
         locks.cancel(id, 2, &mut woken);
         locks.release(id, 2, &mut woken);
-        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive, age(1)), Acquired::Granted(id));
+        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive), Acquired::Granted(id));
         assert_eq!(locks.exclusive(id), Some((1, false)));
     }
 
@@ -647,18 +565,14 @@ mod tests {
             let mut woken = Woken::default();
             for step in 0..500 {
                 let owner = random.below(12) as usize;
-                let mut leaves = random.one_in(4) || step > 400;
+                let leaves = random.one_in(4) || step > 400;
                 if !leaves && waits[owner].is_none() {
                     let key = &keys[random.below(4) as usize];
                     let key = LockKey { tag: u32::from(key[0] / 2), key, ..KEY };
                     let mode = if random.one_in(2) { Mode::Shared } else { Mode::Exclusive };
-                    match locks.acquire(&key, owner as u32, mode, age(owner as u64)) {
+                    match locks.acquire(&key, owner as u32, mode) {
                         Acquired::Granted(id) => held[owner].push(id),
                         Acquired::Waits(id) => waits[owner] = Some(id),
-                        Acquired::Wound(younger) => {
-                            assert!(younger as usize > owner);
-                            leaves = true;
-                        }
                     }
                 }
                 if leaves {

@@ -286,20 +286,6 @@ impl RangeLocks {
         self.locks.get_mut(&id).expect("who asks is there").granted = true;
     }
 
-    /// The locks of others that bar this owner from changing a row: these are the row as it was and as it becomes. An older writer does not
-    /// mind those that are only asked for.
-    pub fn barring(
-        &self,
-        schema: &Schema,
-        (owner, age): (Owner, Age),
-        partition: PartitionId,
-        versions: &[RowRef<'_>],
-    ) -> Vec<RangeId> {
-        self.containing(schema, partition, versions, |_, lock| {
-            lock.owner != owner && (lock.granted || lock.age < age)
-        })
-    }
-
     /// The ranges that pass a test and contain one of these versions of a row. A [table lock](RangeLock::is_table_lock) or a gate needs none.
     pub fn containing(
         &self,
@@ -456,7 +442,9 @@ mod tests {
         let rows: Vec<_> = values.iter().map(value).collect();
         let versions: Vec<_> =
             rows.iter().map(|(key, body)| RowRef::new(schema, 1, key, body).unwrap()).collect();
-        let barring = locks.barring(schema, (writer, age(writer.into())), PARTITION, &versions);
+        let barring = locks.containing(schema, PARTITION, &versions, |_, lock| {
+            lock.owner != writer && (lock.granted || lock.owner < writer)
+        });
         barring.into_iter().map(|id| locks.get(id).unwrap().owner).collect()
     }
 

@@ -148,7 +148,6 @@ def client_jobs() -> Iterator[Job]:
         script = f'env "$@" cargo build {WORKSPACE} --lib --examples && tests/clients/{suite}'
         yield Job(f"clients {suite}", ["sh", "-c", script, "sh", *variables], environment=PREBUILT, sources=sources)
     # That release has an older cluster version, so this upgrade has something to finalize.
-    yield job("clients soak/upgrade 0.1.1", "tests/clients/soak/upgrade 0.1.1")
     yield replace(job("clients helm", "tests/helm/run"), sources=("tests/helm/", "packaging/helm/"))
     for method in "tarball", "deb", "cargo", "client":
         yield Job(f"clients install {method}", ["tests/install/run", method], Lane.ALONE)

@@ -2,7 +2,7 @@
 
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Request};
-use twofold_proto::{format::ClusterVersion, ids::TableId, message::Subject, schema::Schema};
+use twofold_proto::{ids::TableId, message::Subject, schema::Schema};
 
 /// The rows that have been evicted from the tables with these names, by the workers that respond, since they started.
 pub(crate) async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> u64 {
@@ -24,9 +24,6 @@ fn cache_tables(handle: &Handle, is_wanted: impl Fn(&Schema) -> bool) -> Vec<Tab
 }
 
 async fn inspect(handle: &Handle, caches: &[TableId]) -> u64 {
-    if handle.cluster_version() < ClusterVersion::V12 {
-        return 0;
-    }
     let Answer::Inspected(inspected) = handle.submit(Request::Inspect(Some(Subject::Evictions))).await else {
         return 0;
     };

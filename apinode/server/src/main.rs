@@ -108,7 +108,7 @@ fn run(arguments: &Arguments, host: Option<Host>) -> Result<(), Failure> {
     arguments.spill_dir.clone().map(|dir| arguments.spill_in(dir)).transpose()?;
     let config = match &host {
         Some(host) => host.config.clone(),
-        None => Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials)),
+        None => Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials, NodeId(arguments.id))),
     };
     let section = arguments.section(&config)?;
     thread::run(|| live(arguments, &credentials, &config, &section, host))?

@@ -10,7 +10,6 @@ use twofold_expr::value::Datum;
 use twofold_proto::{
     error::Error,
     figure::{Figure, FigureKind},
-    format::ClusterVersion,
     time::ClusterTime,
 };
 use twofold_stream::{
@@ -23,7 +22,7 @@ use crate::auth::lock;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 fn has_table(handle: &Handle, name: &str) -> bool {
-    handle.cluster_version() >= ClusterVersion::V10 && handle.tables().newest().table(name).is_ok()
+    handle.tables().newest().table(name).is_ok()
 }
 
 async fn read_backups(handle: &Handle) -> Result<Vec<Record>, Error> {

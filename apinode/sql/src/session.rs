@@ -269,7 +269,7 @@ pub struct Session {
     pub node_query_memory: usize,
     /// Read-only variables that describe the API node, such as `max_connections`.
     pub node_variables: Arc<[(&'static str, Datum)]>,
-    /// Set by [`Session::follow`]; `None` before cluster version 6.
+    /// Set by [`Session::follow`].
     pub cluster: Option<ClusterSettings>,
     /// The cluster's role when the last statement began.
     pub replication: ReplicationRole,
@@ -456,20 +456,9 @@ impl Session {
         self.snapshot_repeatable_read.unwrap_or(default)
     }
 
-    /// Sets the level of all further transactions. Before cluster version 6, REPEATABLE READ is raised to SERIALIZABLE.
-    pub fn set_isolation(&mut self, isolation: Isolation) {
-        let is_raised = isolation == Isolation::RepeatableRead && self.cluster.is_none();
-        self.isolation = if is_raised { Isolation::Serializable } else { isolation };
-    }
-
     /// The collation of literals.
     pub fn collation(&self) -> Collation {
-        match self.collation_in(self.database.as_deref(), self.charsets.connection.collation) {
-            // Older nodes lack the collation. The substitutes agree with it on ASCII letters and digits.
-            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary,
-            newer if !self.has_collation(newer) => Collation::GeneralCi,
-            collation => collation,
-        }
+        self.collation_in(self.database.as_deref(), self.charsets.connection.collation)
     }
 
     /// The variant of a collation that a database uses. Without a database, it is the one that suits any table.
@@ -482,22 +471,9 @@ impl Session {
         if self.cluster_version < ClusterVersion::V25 { collation.contracting() } else { collation }
     }
 
-    /// Whether all nodes can evaluate the collation. Nodes of version 3 are never sent expressions.
-    fn has_collation(&self, collation: Collation) -> bool {
-        collation.since() <= self.cluster_version.max(ClusterVersion::V4)
-    }
-
-    pub(crate) fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
-        if self.has_collation(collation.contracting()) {
-            return Ok(collation);
-        }
-        let feature = format!("collation {}", collation::name(collation));
-        Err(self.cluster_version.unsupported(&feature, collation.since()).into())
-    }
-
     /// Whether a grouped query may use columns that its keys do not determine.
     pub(crate) fn is_grouping_lenient(&self) -> bool {
-        !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY) && self.cluster_version >= ClusterVersion::V7
+        !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY)
     }
 
     /// A context for evaluating one of its statements.
@@ -506,7 +482,7 @@ impl Session {
         context.no_auto_value_on_zero = self.no_auto_value_on_zero;
         context.sql_mode = self.sql_mode;
         context.time_zone = self.time_zone.clone();
-        context.lacks_zero_dates = self.cluster_version < ClusterVersion::V7;
+
         context.stores_invalid_members = self.cluster_version >= ClusterVersion::V25;
         context.searches.probes = self.number("vector_index_probes").unwrap_or(0) as usize;
         context
@@ -715,10 +691,6 @@ impl Session {
                 encoding.charset.name()
             )));
         }
-        // Connections could be single-byte before columns could.
-        if encoding.charset.char_bytes() > 1 {
-            self.check_collation(encoding.collation)?;
-        }
         Ok(encoding)
     }
 
@@ -834,24 +806,6 @@ mod tests {
         session.follow(settings);
         assert_eq!(session.variable("repeatable_read"), Ok("SERIALIZABLE".into()));
         assert_eq!(session.variable("global.repeatable_read"), Ok("SNAPSHOT".into()));
-    }
-
-    #[test]
-    fn an_older_cluster_is_sent_no_newer_collation() {
-        let mut session =
-            Session { cluster_version: ClusterVersion::V6, ..Session::new(7, Identity::root()) };
-        let context = Context::default();
-        assert_eq!(
-            session.set_names("utf8mb4", Some("utf8mb4_unicode_ci"), &context).unwrap_err().number(),
-            1235
-        );
-        assert_eq!(session.set_names("latin1", None, &context), Ok(()));
-        assert_eq!(session.collation(), Collation::GeneralCi);
-        assert_eq!(session.set("sql_mode", Some(&"".into()), &context), Ok(()));
-        assert_eq!((session.is_grouping_lenient(), context.warnings.borrow().count), (false, 1));
-        assert!(session.context(&[], Kept::default()).lacks_zero_dates);
-        session.cluster_version = ClusterVersion::V7;
-        assert_eq!((session.collation(), session.is_grouping_lenient()), (Collation::Latin1SwedishCi, true));
     }
 
     #[test]

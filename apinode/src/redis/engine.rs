@@ -10,7 +10,6 @@ use twofold_cluster_client::request::{Answer, CatalogVersion, Operations, Option
 use twofold_proto::{
     Durability,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::Epoch,
     message::CatalogChange,
     operation::LockMode,
@@ -23,9 +22,9 @@ use twofold_redis::{
     fault::Fault,
     layout::{self, INTERNAL},
     operation::{self, Outcome, Program, Task, put_command},
-    rdb::{Format, Payload},
+    rdb::Format,
     resp::{Output, Protocol, Reply},
-    spec::{Args, Command, SINCE_V19},
+    spec::{Args, Command},
     value::Type,
 };
 
@@ -104,32 +103,12 @@ impl Engine {
     /// The options of the operations that run commands in a database.
     #[inline]
     pub(super) fn options(&self, db: u8) -> operation::Options {
-        match self.hooks(db).filter(|_| self.cluster.version() >= ClusterVersion::V19) {
+        match self.hooks(db) {
             Some(hooks) => {
                 operation::Options { counts_misses: true, origin: hooks.origin(), ..Default::default() }
             }
             None => operation::Options::default(),
         }
-    }
-
-    /// Refuses a command that a node of an older cluster version could not run, or whose value it could not read.
-    #[inline]
-    pub(super) fn check_version(&self, Command { spec, args }: &Command<'_>) -> Result<(), Fault> {
-        let is_restore = spec.name == "restore";
-        if !(spec.has(SINCE_V19) || is_restore) || self.cluster.version() >= ClusterVersion::V19 {
-            return Ok(());
-        }
-        if is_restore && !Payload::new(args[3]).is_some_and(|payload| payload.has_pieces()) {
-            return Ok(());
-        }
-        let feature = if is_restore {
-            "this type of value".into()
-        } else {
-            spec.name.trim_start_matches('_').to_ascii_uppercase()
-        };
-        Err(Fault::reply(
-            Stop::from(self.cluster.version().unsupported(&feature, ClusterVersion::V19)).text(),
-        ))
     }
 
     /// Its cluster.
@@ -157,9 +136,6 @@ impl Engine {
         let known =
             databases.get_mut(usize::from(db)).ok_or_else(|| Fault::reply("ERR DB index is out of range"))?;
         if known.is_none() {
-            if self.cluster.version() < ClusterVersion::V12 {
-                return Err(self.cluster.version().unsupported("Redis commands", ClusterVersion::V12).into());
-            }
             if let Some(heads) = self.cluster.table(&layout::heads_name(db))
                 && let Some(pages) = self.cluster.table(&layout::pages_name(db))
             {

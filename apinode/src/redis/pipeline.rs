@@ -4,10 +4,7 @@ use std::{borrow::Cow, rc::Rc};
 
 use smallvec::{SmallVec, smallvec};
 use twofold_cluster_client::request::{Isolation, Operations, Options, Request, Results};
-use twofold_proto::{
-    error::ErrorCode, format::ClusterVersion, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX,
-    wire::Reader,
-};
+use twofold_proto::{error::ErrorCode, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX, wire::Reader};
 use twofold_redis::{
     operation::{self, Assumed, Outcome, Program, RESULT_OVERHEAD, Target, Task},
     resp::{Output, Protocol},
@@ -94,7 +91,7 @@ impl Engine {
     /// Whether a command can be in a [`Batch`].
     #[inline]
     pub(super) fn can_batch(&self, command: &Command<'_>) -> bool {
-        is_divisible(command) == Ok(true) && self.check_version(command).is_ok()
+        is_divisible(command) == Ok(true)
     }
 
     /// Uses one request if that is enough, and otherwise an interactive transaction if the mode allows it.
@@ -131,8 +128,7 @@ impl Engine {
 
     /// Tries to commit commands that should all reply OK as a blind transaction. Returns false if nothing was done.
     async fn run_blind(&self, db: u8, batch: &Batch<'_>) -> Result<bool, Stop> {
-        let is_suitable = self.cluster().version() >= ClusterVersion::V20
-            && (2..=BATCH_COMMANDS).contains(&batch.groups().count())
+        let is_suitable = (2..=BATCH_COMMANDS).contains(&batch.groups().count())
             && batch.parts.iter().map(Part::bytes).sum::<usize>() <= PROGRAM_BYTES_MAX;
         let Some(database) = self.existing(db).filter(|_| is_suitable && self.blind_backoff.allows_attempt())
         else {

@@ -114,12 +114,18 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             let initial = initial && kind == NodeKind::Data;
             nodes.push(launch(&mut directory, &config, id, kind, &reserved, initial)?);
         }
-        wait(&directory, &config, &mut nodes, patience).await?;
+        if let Some(notice) = wait(&directory, &config, &mut nodes, patience).await? {
+            return Ok(Some(notice));
+        }
         await_homes(&directory, &config, patience).await;
-        super::sql_profile::ensure(&config, sql_profile, patience).await
+        super::sql_profile::ensure(&config, sql_profile, patience).await.map(|()| None)
     };
     match started.await {
-        Ok(()) => {
+        Ok(Some(notice)) => {
+            println!("{notice}");
+            Ok(())
+        }
+        Ok(None) => {
             print!("{}", report::table(&current(&directory, &config).await));
             for (data, api) in &directory.placement().combined {
                 println!("{data} and {api} are one combined node");
@@ -278,7 +284,10 @@ pub async fn restart(
     if let Some(api) = &freed {
         launched.push(launch(&mut directory, &config, id_of(api)?, NodeKind::Api, &reserved, false)?);
     }
-    wait(&directory, &config, &mut launched, patience).await?;
+    if let Some(notice) = wait(&directory, &config, &mut launched, patience).await? {
+        println!("{notice}");
+        return Ok(());
+    }
     await_homes(&directory, &config, patience).await;
     if let Some(api) = freed {
         println!("{api} is a separate node again; `twofold group home --clear GROUP` spreads the primaries");
@@ -315,7 +324,7 @@ pub async fn start_added(
     for &id in ids {
         nodes.push(launch(&mut directory, &config, id, NodeKind::Data, &reserved, false)?);
     }
-    wait(&directory, &config, &mut nodes, patience).await
+    wait(&directory, &config, &mut nodes, patience).await.map(drop)
 }
 
 /// Whether the management nodes have lost their register: no waiting helps.
@@ -539,14 +548,15 @@ fn awaits_new_buddy(node: &Node, nodes: &[Node]) -> bool {
     node.state == "ready" && !group().any(Node::serves) && group().any(|other| other.state == "stopped")
 }
 
-/// Waits until these nodes serve.
+/// Waits until these nodes serve. In a cluster that awaits its migration, it waits until they run, and returns a notice.
 async fn wait(
     directory: &Directory,
     config: &ClusterConfig,
     launched: &mut [Launched],
     patience: Duration,
-) -> Result<(), Failure> {
+) -> Result<Option<String>, Failure> {
     let until = Instant::now() + patience;
+    let management: Vec<_> = config.management_nodes.iter().map(|node| node.address.clone()).collect();
     loop {
         let ended: Vec<_> = launched.iter_mut().filter_map(Launched::ended).collect();
         let shown = health::show(config).await;
@@ -562,6 +572,13 @@ async fn wait(
         }
         if let Some(shown) = shown.as_ref().filter(|shown| is_lost(shown)) {
             return Err(Failure(format!("{}\nthe processes were left running", shown.trouble)));
+        }
+        if let Some(shown) = shown.as_ref().filter(|shown| !shown.trouble.is_empty())
+            && let Some(versions) = crate::upgrade::pending_migration(&management).await
+            && (versions.nodes.iter().filter(|node| node.supports.is_none()))
+                .all(|node| launched.iter().all(|launched| launched.name != node.name))
+        {
+            return Ok(Some(format!("the nodes are running, but do not serve yet: {}", shown.trouble)));
         }
         let nodes = report::nodes(directory, config, shown.as_ref());
         let is_awaited =
@@ -585,7 +602,7 @@ async fn wait(
             }
         }
         if missing.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         if Instant::now() >= until {
             let (seconds, what) = (patience.as_secs(), missing.join(", "));

@@ -287,7 +287,7 @@ fn touch(mut operation: Operation, table: &Table, terms: &[Term<'_>]) -> Result<
     let is_assigned = |at| terms.iter().any(|term| term.assigns(table, at));
     for (at, sql_type) in updated_columns(columns, &table.stored.schema().primary_key, is_assigned) {
         let value = time_for(table, sql_type, *now.get_or_insert_with(wall_clock))?;
-        operation = operation.set_on_update(at, value, table.connection.live()?.cluster.version());
+        operation = operation.set_on_update(at, value);
     }
     Ok(operation)
 }

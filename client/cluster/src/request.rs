@@ -181,7 +181,7 @@ impl CatalogVersion {
     }
 }
 
-/// How a request waits for locks. Anything but the default requires cluster version 6.
+/// How a request waits for locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Locking {
     /// What happens at a conflict.
@@ -190,7 +190,7 @@ pub struct Locking {
     pub timeout: Option<Duration>,
     /// The handle of an open transaction whose range locks the request may pass. It fails if they are lost.
     pub table_locks: Option<u64>,
-    /// Whether writes neither check foreign keys nor take their actions. It has no effect before cluster version 8.
+    /// Whether writes neither check foreign keys nor take their actions.
     pub skips_foreign_keys: bool,
     /// See [`LockOptions::applies_sql_rules`](twofold_proto::message::LockOptions::applies_sql_rules).
     pub applies_sql_rules: bool,
@@ -229,7 +229,7 @@ pub enum Request {
         options: Options,
     },
     /// Like [`Request::Transaction`], for writes whose results do not matter, in one round trip less. It fails instead of waiting,
-    /// and is not retried. Requires cluster version 20.
+    /// and is not retried.
     BlindTransaction(Operations, Option<Durability>),
     /// A step of an interactive transaction. [`Answer::Statement`] or [`Answer::Failed`].
     Statement(Statement),
@@ -269,7 +269,7 @@ pub enum Request {
     /// longer have the same primary.
     QueryStep(QueryStep),
     /// Opens a snapshot that contains every commit acknowledged so far. [`Answer::Snapshot`] or [`Answer::Failed`]. It stays open
-    /// until [`Input::Abandon`](crate::client::Input::Abandon). Requires cluster version 6.
+    /// until [`Input::Abandon`](crate::client::Input::Abandon).
     OpenSnapshot {
         /// The frontend's name for it, which no open transaction has. An exact request can name an open snapshot, and then waits
         /// until that is exact.
@@ -294,9 +294,9 @@ pub enum Request {
     DescribeSnapshot(u64),
     /// Runs a request in a scope. It is answered as usual.
     Within(Scope, Box<Request>),
-    /// A request of the change stream, which is not retried. [`Answer::Stream`] or [`Answer::Failed`]. Requires cluster version 10.
+    /// A request of the change stream, which is not retried. [`Answer::Stream`] or [`Answer::Failed`].
     Stream(Box<StreamRequest>),
-    /// The client's catalog. [`Answer::Schema`] or [`Answer::Failed`]. Requires cluster version 10.
+    /// The client's catalog. [`Answer::Schema`] or [`Answer::Failed`].
     Schema,
 }
 

@@ -10,7 +10,6 @@ use twofold_cluster_client::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
 };
 
 use crate::handle::{Handle, Held, Pending};
@@ -34,11 +33,6 @@ pub struct QueryScan {
 }
 
 impl QueryScan {
-    /// Whether the cluster version allows query scans.
-    pub fn is_available(handle: &Handle) -> bool {
-        handle.cluster_version() >= ClusterVersion::V5
-    }
-
     /// Prepares a scan. Nothing is sent before the first call of [`QueryScan::next`].
     pub fn new(handle: &Handle, query: Query) -> QueryScan {
         let partitions = handle.tables().newest().partitions;

@@ -176,7 +176,7 @@ impl<R: Record> TypedTable<R> {
         R: 'r,
     {
         let mut request = Request::new(handle, self.schema(), kind, records.size_hint().0)?;
-        let mut body = Vec::from_iter(request.name_check.into_iter().flat_map(NameCheck::to_bytes));
+        let mut body = Vec::from(request.name_check.to_bytes());
         let (mut key, mut row, prefix) = (Vec::new(), Vec::new(), body.len());
         for (position, record) in records.enumerate() {
             let pushed = self.encode(record, &mut key, &mut row).and_then(|()| {
@@ -261,7 +261,7 @@ struct Request<'s> {
     /// The table's ID, which a truncation changes.
     table: TableId,
     kind: OperationKind,
-    name_check: Option<NameCheck>,
+    name_check: NameCheck,
     operations: Operations,
     /// `None` if each key is hashed at once.
     unhashed: Option<Unhashed>,
@@ -287,7 +287,7 @@ impl<'s> Request<'s> {
         let operations =
             Operations { bytes: Vec::with_capacity(expected * TYPICAL_OPERATION_BYTES), count: 0 };
         let unhashed = hashing::is_batched(schema).then(|| Unhashed::with_capacity(expected));
-        let name_check = crate::cluster::name_check(handle, &tables);
+        let name_check = NameCheck { catalog: tables.version.number };
         Ok(Request {
             schema,
             table,

@@ -58,12 +58,12 @@ pub fn forget(directory: &Path) -> io::Result<()> {
 /// Waits for the configuration from the management nodes on the command line or the remembered ones.
 pub fn learn_config(arguments: &Arguments, credentials: &Credentials) -> ClusterConfig {
     let Some(remembered) = read(&arguments.dir) else {
-        return bootstrap::learn_config(&arguments.mgm, credentials);
+        return bootstrap::learn_config(&arguments.mgm, credentials, NodeId(arguments.id));
     };
     let addresses: Vec<String> = remembered.iter().map(|(_, address)| address.to_string()).collect();
     let mut all = arguments.mgm.clone();
     all.extend(addresses.iter().filter(|address| !arguments.mgm.contains(address)).cloned());
-    let first = bootstrap::learn_config(&all, credentials);
+    let first = bootstrap::learn_config(&all, credentials, NodeId(arguments.id));
     if of(&first) == remembered {
         return first;
     }

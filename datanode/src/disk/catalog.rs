@@ -1,9 +1,6 @@
 //! Decides whether a new catalog is appended to the [catalog log](twofold_storage::disk::catalog_log) or needs a new manifest.
 
-use twofold_proto::{
-    catalog::{Definitions, Update},
-    format::ClusterVersion,
-};
+use twofold_proto::catalog::{Definitions, Update};
 use twofold_storage::disk::catalog_log::Base;
 
 use super::Request;
@@ -36,9 +33,9 @@ struct Log {
 
 impl StoredCatalog {
     /// Notes that this manifest, which has the current catalog, is being written.
-    pub fn restart_log(&mut self, manifest: &[u8], version: ClusterVersion) {
+    pub fn restart_log(&mut self, manifest: &[u8]) {
         self.is_due = false;
-        self.log = (version >= ClusterVersion::V15).then(|| Log {
+        self.log = Some(Log {
             base: Base::of(manifest),
             written: self.current.clone(),
             bytes: 0,

@@ -497,9 +497,7 @@ impl Disk {
         self.write_log(now, effects);
         self.continue_checkpoints(effects);
         self.write_manifest(effects);
-        // Older workers would refuse writes instead of delaying them.
-        let is_slow =
-            self.version >= ClusterVersion::V16 && (self.log.is_slow() || self.is_checkpoint_late());
+        let is_slow = self.log.is_slow() || self.is_checkpoint_late();
         let congested = is_slow || self.is_congested() || self.row_files.is_overflowing();
         if congested != self.congested {
             self.congested = congested;
@@ -534,7 +532,7 @@ impl Disk {
         self.manifest.catalog = self.catalog.current.to_catalog();
         let bytes = self.manifest.encode_for(self.version);
         self.manifest.catalog = Catalog::default();
-        self.catalog.restart_log(&bytes, self.version);
+        self.catalog.restart_log(&bytes);
         self.request(
             Lane::Log,
             Purpose::Manifest(word, unneeded),

@@ -6,7 +6,6 @@ use std::{collections::VecDeque, ops::Range};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Epoch, Incarnation, WorkerId},
     links::LinkId,
     message::{Image, LogPage, LogRead, LoggedCommit, StreamReply, StreamResult},
@@ -106,7 +105,7 @@ impl Disk {
     }
 
     pub(super) fn retention(&self) -> u64 {
-        if self.version >= ClusterVersion::V10 { self.retained.bytes } else { 0 }
+        self.retained.bytes
     }
 
     /// Gives up the redo that neither a restart nor the retention needs, and updates the manifest. Returns the first segment to keep.

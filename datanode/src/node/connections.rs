@@ -7,7 +7,7 @@ use twofold_proto::{
     catalog::{CatalogReceiver, Definitions},
     config::ClusterConfig,
     error::{Error, ErrorCode},
-    format::{self, ClusterVersion},
+    format::{self},
     ids::{Endpoint, ViewNumber, WorkerId},
     link::{FrameHeader, Hello, HelloReply, Link, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
@@ -369,7 +369,7 @@ impl Node {
         if !self.config.roster.is_initial()
             && let Some(link) = self.links.get_mut(id).filter(|link| link.is_connected())
         {
-            let version = self.storage.version().max(ClusterVersion::V11);
+            let version = self.storage.version();
             link.send_versioned(Kind::NodesRep, version, &*self.config);
         }
     }

@@ -267,7 +267,6 @@ impl Node {
         // Who is done with an epoch knows a later one.
         self.epochs.see(epoch.next());
         if let Some(link) = self.line(id) {
-            // Workers are never idle before cluster version 17, which adds the last byte.
             link.send(Kind::EpochDoneRep as u8, 0, |out| {
                 put_control(out, &report);
                 out.extend(is_idle.then_some(1));

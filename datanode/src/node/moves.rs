@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::{Epoch, ViewNumber},
     links::LinkId,
     load::Load,
@@ -77,7 +76,7 @@ impl Node {
         let used_bytes = self.moves.measured.iter().map(|usage| usage.used_bytes).sum();
         let partitions = self.moves.measured.drain(..).flat_map(|usage| usage.partitions).collect();
         let usage = Usage { used_bytes, partitions };
-        let load = self.moves.load.take().filter(|_| self.storage.version() >= ClusterVersion::V17);
+        let load = self.moves.load.take();
         let load = load.map(|load| Load { zone: self.links.zone().into(), ..load });
         for (id, round) in std::mem::take(&mut self.moves.measuring) {
             if let Some(link) = self.line(id) {

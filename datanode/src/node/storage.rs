@@ -254,7 +254,7 @@ impl Node {
             return;
         }
         (self.storage.asked, self.storage.asked_view) = (true, number);
-        if self.state() == Some(MemberState::Up) && self.storage.version() >= ClusterVersion::V10 {
+        if self.state() == Some(MemberState::Up) {
             let copied = self.storage.oldest;
             #[cfg(feature = "mutations")]
             let copied = match self.epochs.mutation {

@@ -23,8 +23,7 @@ counters! {
     commits;
     /// Aborted transactions coordinated by this worker.
     aborts;
-    /// Transactions that lost their locks to an older one.
-    wounds;
+
     /// Transactions aborted to resolve a deadlock.
     deadlocks;
     /// Times that a statement gave up its later locks to wait for an earlier one.

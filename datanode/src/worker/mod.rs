@@ -54,7 +54,6 @@ use twofold_proto::{
     config::ClusterConfig,
     error::Error,
     figure::Figure,
-    format::ClusterVersion,
     ids::{Endpoint, Incarnation, PartitionId},
     link::Hello,
     links::{LinkEffect, LinkInput, Linked, Links},
@@ -296,13 +295,6 @@ impl Worker {
             ToWorker::Version(version) => {
                 self.cx.version = version;
                 self.safety.advance(&mut self.cx, self.redo.durable());
-                self.redis.find_redis_databases(&mut self.cx);
-                self.eviction.find_caches(&mut self.cx, &self.redis);
-                // Older workers neither forward deadlock probes nor yield locks.
-                if version >= ClusterVersion::V6 {
-                    self.participant.grant_in_arrival_order();
-                    self.coordinator.order_locks();
-                }
             }
             ToWorker::Remembered(view) => self.write_sets.on_remembered(&mut self.cx, view),
             ToWorker::Lease(until) => self.cx.membership.set_lease(until),

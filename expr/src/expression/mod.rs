@@ -234,8 +234,7 @@ pub struct Context<'a> {
     pub loaded_rows: Option<usize>,
     /// The session's `sql_mode`.
     pub sql_mode: SqlMode,
-    /// Whether the cluster version is too old for columns to hold zero dates.
-    pub lacks_zero_dates: bool,
+
     /// Whether the cluster version lets an ENUM store [`Datum::invalid_member`].
     pub stores_invalid_members: bool,
     /// By what texts compare right now.
@@ -284,7 +283,7 @@ impl<'a> Context<'a> {
             rejects_null: Cell::default(),
             loaded_rows: None,
             sql_mode: SqlMode::default(),
-            lacks_zero_dates: false,
+
             stores_invalid_members: false,
             collation: Cell::default(),
             no_auto_value_on_zero: false,
@@ -323,7 +322,7 @@ impl<'a> Context<'a> {
             rejects_null: self.rejects_null.clone(),
             loaded_rows: self.loaded_rows,
             sql_mode: self.sql_mode,
-            lacks_zero_dates: self.lacks_zero_dates,
+
             stores_invalid_members: self.stores_invalid_members,
             no_auto_value_on_zero,
             insert_id: self.insert_id,

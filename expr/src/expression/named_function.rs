@@ -38,7 +38,7 @@ pub struct NamedFunction {
     body: Body,
     /// Otherwise it returns NULL if an argument is NULL.
     handles_nulls: bool,
-    /// Whether workers evaluate it, from cluster version 21. It must return a number, in a time that is linear in its arguments.
+    /// Whether workers evaluate it. It must return a number, in a time that is linear in its arguments.
     pub(crate) is_pushed: bool,
 }
 

@@ -115,7 +115,7 @@ pub fn implicit_value(
     context: &Context<'_>,
 ) -> Result<Value, SqlError> {
     let implicit = match sql_type {
-        _ if sql_type.is_temporal() => return stored_date(temporal::ZERO, sql_type, context),
+        _ if sql_type.is_temporal() => return Ok(stored_date(temporal::ZERO, sql_type)),
         SqlType::Enum(_) if context.stores_invalid_members => return Ok(invalid_member(column)),
         SqlType::Enum(_) => return Ok(String::new().into()),
         SqlType::Json => "null".into(),
@@ -144,12 +144,9 @@ pub fn position(text: &str) -> Option<usize> {
 }
 
 /// The value of a DATE, DATETIME or TIMESTAMP column for a time in microseconds since 1970.
-fn stored_date(at: i64, sql_type: SqlType, context: &Context<'_>) -> Result<Value, SqlError> {
+fn stored_date(at: i64, sql_type: SqlType) -> Value {
     let (day, _) = temporal::split(at);
-    if day == temporal::ZERO_DAY && context.lacks_zero_dates {
-        return Err(SqlError::new(codes::NOT_SUPPORTED, "Zero dates require cluster version 7"));
-    }
-    Ok(Value::Int(if sql_type == SqlType::Date { day.into() } else { at }))
+    Value::Int(if sql_type == SqlType::Date { day.into() } else { at })
 }
 
 struct Target<'a> {
@@ -551,6 +548,6 @@ impl Target<'_> {
             }
             return Ok(Value::Int(zone.instant(at)));
         }
-        stored_date(at.unwrap_or(temporal::ZERO), self.sql_type, self.context)
+        Ok(stored_date(at.unwrap_or(temporal::ZERO), self.sql_type))
     }
 }

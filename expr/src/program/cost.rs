@@ -148,7 +148,7 @@ pub(super) type Columns<'c> = &'c dyn Fn(usize, SqlType) -> Option<bool>;
 pub(super) struct Meter {
     pub cost: Linear,
     pub operators: u64,
-    /// The first cluster version that has all of the functions.
+    /// The first cluster version that has all of the collations and aggregates.
     pub version: Option<ClusterVersion>,
 }
 
@@ -245,7 +245,6 @@ impl Meter {
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
             Expr::Named(function, arguments) if function.is_pushed => {
-                self.version = self.version.max(Some(ClusterVersion::V21));
                 self.cost += Linear::fixed(CALL_COST + call_codec::head_bytes(function, UNIT));
                 if *function == search::MATCH {
                     let Some(Expr::Constant(query, _)) = arguments.first() else { return None };
@@ -263,10 +262,9 @@ impl Meter {
                 }
                 let has_case_limit =
                     matches!((function, arguments.len()), (Function::Upper | Function::Lower, 2));
-                let (size, since) =
+                let size =
                     function.pushdown().filter(|_| has_case_limit || function.takes(arguments.len()))?;
-                let since = if has_case_limit { ClusterVersion::V24 } else { since };
-                self.version = self.version.max(Some(since));
+
                 if let Size::Search(needle) = size {
                     let Expr::Constant(needle, _) = &arguments[needle] else { return None };
                     self.cost += operands.iter().copied().fold(scalar, Linear::max) * length(needle);

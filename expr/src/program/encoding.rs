@@ -1,5 +1,5 @@
 //! The encoding of programs: the fields of each structure in order, with lists preceded by their length.
-//! From cluster version 14 on, the client's time can follow.
+//! The client's time can follow.
 
 use twofold_proto::{
     collation::Collation,
@@ -42,13 +42,13 @@ impl Program {
     }
 
     /// Like [`Program::encode`], for a scan that also omits the rows that have expired by `now`. A worker's own time
-    /// advances only with each epoch. Requires cluster version 14.
+    /// advances only with each epoch.
     pub fn encode_with_time(&self, now: ClusterTime, out: &mut Vec<u8>) {
         self.encode(out);
         out.put_u64(now.0);
     }
 
-    /// Like [`Program::encode`], for a scan of a search index. Requires cluster version 21.
+    /// Like [`Program::encode`], for a scan of a search index.
     pub fn encode_with_search(&self, search: &Search, out: &mut Vec<u8>) {
         self.encode_with_time(ClusterTime::default(), out);
         search.encode(out);

@@ -24,7 +24,7 @@ use crate::{
     value::Datum,
 };
 
-/// Levels of a condition from cluster version 15 on: the longest chain of operators in SQL, and conversions below it.
+/// Levels of a condition: the longest chain of operators in SQL, and conversions below it.
 const LEVELS_MAX: usize = 256 + DEPTH_MAX;
 
 /// The product of the bytes of a string and of another that is searched for in it, unless that is a constant.
@@ -46,23 +46,11 @@ pub struct RowCheck {
 }
 
 impl RowCheck {
-    /// Like [`RowCheck::encode_at`], within the limits before cluster version 15.
-    pub(crate) fn encode_shallow(condition: &Expr) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        put_expr(condition, &mut bytes);
-        (is_bounded(condition, DEPTH_MAX, ClusterVersion::V14)
-            && read_nested(&mut Reader::new(&bytes, "check"), DEPTH_MAX).is_ok())
-        .then_some(bytes)
-    }
-
     /// Encodes a condition on a table's columns for the workers of this cluster version; `None` if the time that it takes is not
     /// bounded by the size of the row.
     pub fn encode_at(condition: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
         if crate::expression::pattern::backtracks(condition) {
             return None;
-        }
-        if version < ClusterVersion::V15 {
-            return RowCheck::encode_shallow(condition);
         }
         let mut bytes = Vec::new();
         put_expr(condition, &mut bytes);
@@ -183,7 +171,7 @@ fn in_zone(condition: Expr, zone: &TimeZone) -> Expr {
 /// Whether a call searches a string for another, and their types keep that within [`SEARCH_MAX`].
 fn is_short_search(function: Function, arguments: &[Expr]) -> bool {
     let lengths = arguments.iter().take(2).map(|string| longest_string([string.bound_type()]) as u64);
-    matches!(function.pushdown(), Some((Size::Search(_), _)))
+    matches!(function.pushdown(), Some(Size::Search(_)))
         && function.takes(arguments.len())
         && lengths.fold(1, u64::saturating_mul) <= SEARCH_MAX
 }

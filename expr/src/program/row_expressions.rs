@@ -88,7 +88,7 @@ pub struct RowExpressions {
 impl RowExpressions {
     /// Encodes an expression on a table's columns; `None` if the workers of this cluster version cannot evaluate it.
     pub fn encode(expr: &Expr, version: ClusterVersion) -> Option<Vec<u8>> {
-        if version < ClusterVersion::V15 || !is_pushable_at(expr, version) {
+        if !is_pushable_at(expr, version) {
             return None;
         }
         let mut bytes = Vec::new();

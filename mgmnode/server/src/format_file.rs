@@ -33,11 +33,16 @@ impl FormatFile {
                 Ok(number) => ClusterVersion(number),
                 Err(_) => return Err(refuse(format!("the file '{NAME}' does not contain a version number"))),
             },
-            Err(error) if error.kind() == ErrorKind::NotFound => ClusterVersion::V3,
+            Err(error) if error.kind() == ErrorKind::NotFound => ClusterVersion::FIRST,
             Err(error) => return Err(error),
         };
         let version = version.check().map_err(|error| refuse(error.to_string()))?;
         Ok(FormatFile { directory: directory.into(), version })
+    }
+
+    /// Whether the previous release may still have to open the store.
+    pub fn awaits_migration(&self) -> bool {
+        self.version < ClusterVersion::OLDEST
     }
 
     /// Atomically and durably raises the recorded version to at least `version`.

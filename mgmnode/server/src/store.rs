@@ -8,7 +8,7 @@
 use std::{
     fs::{self, File},
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use twofold_mgmnode::log::{LogWrite, Stored};
@@ -34,10 +34,16 @@ pub type Sync = Box<dyn FnMut(&File) -> io::Result<()> + Send>;
 
 /// The register on disk.
 pub struct Store {
-    sled: sled::Db,
-    database: File,
+    directory: PathBuf,
+    /// Opening changes its files, so that of an older cluster is opened only for the first write.
+    database: Option<Database>,
     format: FormatFile,
     sync: Sync,
+}
+
+struct Database {
+    sled: sled::Db,
+    file: File,
 }
 
 fn entry_key(index: u64) -> Vec<u8> {
@@ -68,6 +74,20 @@ fn delete_unfinished(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            copy_directory(&from, &to)?
+        } else {
+            fs::copy(from, to).map(drop)?
+        }
+    }
+    Ok(())
+}
+
 impl Store {
     /// Opens what is stored under a directory, which is made if need be, and reads it.
     ///
@@ -84,25 +104,57 @@ impl Store {
         create_directory(&directory, &mut sync).map_err(&with_name)?;
         make_private(&directory);
         let format = FormatFile::check(&directory).map_err(&with_name)?;
-        delete_unfinished(&directory).map_err(&with_name)?;
+        let copy = directory.with_extension("copy");
+        if copy.exists() {
+            fs::remove_dir_all(&copy).map_err(named(&copy))?;
+        }
+        let (stored, database) = if format.awaits_migration() && directory.join("db").exists() {
+            copy_directory(&directory, &copy).map_err(named(&copy))?;
+            let stored = Database::open(&copy, &mut sync).and_then(|database| database.read());
+            fs::remove_dir_all(&copy).map_err(named(&copy))?;
+            (stored.map_err(&with_name)?, None)
+        } else {
+            let database = Database::open(&directory, &mut sync).map_err(&with_name)?;
+            let stored = database.read()?;
+            sync(&database.file)?;
+            (stored, Some(database))
+        };
+        Ok((Store { directory, database, format, sync }, stored))
+    }
+
+    /// Carries out some writes, in their order; returns once they are on disk for good.
+    ///
+    /// # Errors
+    /// If the disk fails. What is stored then is some of the writes, each whole or not at all; nothing more may be
+    /// written.
+    pub fn write(&mut self, writes: &[LogWrite]) -> io::Result<()> {
+        let database = match &mut self.database {
+            Some(database) => database,
+            closed => closed.insert(Database::open(&self.directory, &mut self.sync)?),
+        };
+        for write in writes {
+            self.format.raise(write.version(), &mut self.sync)?;
+            database.write(write)?;
+        }
+        database.sled.flush()?;
+        (self.sync)(&database.file)
+    }
+}
+
+impl Database {
+    fn open(directory: &Path, sync: &mut Sync) -> io::Result<Database> {
+        delete_unfinished(directory)?;
         // The previous process may have exited because a flush failed.
         let path = directory.join("db");
         if path.exists() {
-            drop_cached_pages(&path).map_err(&with_name)?;
+            drop_cached_pages(&path)?;
         }
-        let sled = sled::Config::new()
-            .path(&directory)
-            .cache_capacity(CACHE_BYTES)
-            .flush_every_ms(None)
-            .open()
-            .map_err(|error| with_name(io::Error::from(error)))?;
-        let database = File::open(path).map_err(&with_name)?;
+        let sled =
+            sled::Config::new().path(directory).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()?;
+        let file = File::open(path)?;
         // The files that were made now have names that last.
-        sync(&File::open(&directory)?)?;
-        let mut store = Store { sled, database, format, sync };
-        let stored = store.read()?;
-        (store.sync)(&store.database)?;
-        Ok((store, stored))
+        sync(&File::open(directory)?)?;
+        Ok(Database { sled, file })
     }
 
     fn read(&self) -> io::Result<Stored> {
@@ -129,39 +181,30 @@ impl Store {
         Ok(stored)
     }
 
-    /// Carries out some writes, in their order; returns once they are on disk for good.
-    ///
-    /// # Errors
-    /// If the disk fails. What is stored then is some of the writes, each whole or not at all; nothing more may be
-    /// written.
-    pub fn write(&mut self, writes: &[LogWrite]) -> io::Result<()> {
-        for write in writes {
-            self.format.raise(write.version(), &mut self.sync)?;
-            let mut batch = sled::Batch::default();
-            for item in self.sled.scan_prefix(ENTRY).keys() {
-                let key = item?;
-                if !write.keep.contains(&index_of(&key)?) {
-                    batch.remove(key);
-                }
+    fn write(&self, write: &LogWrite) -> io::Result<()> {
+        let mut batch = sled::Batch::default();
+        for item in self.sled.scan_prefix(ENTRY).keys() {
+            let key = item?;
+            if !write.keep.contains(&index_of(&key)?) {
+                batch.remove(key);
             }
-            for (index, bytes) in &write.entries {
-                self.put(&mut batch, &entry_key(*index), bytes)?;
-            }
-            if let Some(snapshot) = &write.snapshot {
-                self.put(&mut batch, SNAPSHOT, snapshot)?;
-            }
-            match write.join_point {
-                Some((term, index)) => {
-                    batch.insert(JOIN_POINT, &[term.to_be_bytes(), index.to_be_bytes()].concat()[..]);
-                }
-                None => batch.remove(JOIN_POINT),
-            }
-            batch.insert(LOG_ID, &write.id.to_be_bytes());
-            batch.insert(HARD_STATE, &write.hard_state[..]);
-            self.sled.apply_batch(batch)?;
         }
-        self.sled.flush()?;
-        (self.sync)(&self.database)
+        for (index, bytes) in &write.entries {
+            self.put(&mut batch, &entry_key(*index), bytes)?;
+        }
+        if let Some(snapshot) = &write.snapshot {
+            self.put(&mut batch, SNAPSHOT, snapshot)?;
+        }
+        match write.join_point {
+            Some((term, index)) => {
+                batch.insert(JOIN_POINT, &[term.to_be_bytes(), index.to_be_bytes()].concat()[..]);
+            }
+            None => batch.remove(JOIN_POINT),
+        }
+        batch.insert(LOG_ID, &write.id.to_be_bytes());
+        batch.insert(HARD_STATE, &write.hard_state[..]);
+        self.sled.apply_batch(batch)?;
+        Ok(())
     }
 
     /// Puts a value in pieces: the first has its key, the others a number behind that.

@@ -215,7 +215,7 @@ fn assert_decodes<T: Versioned + PartialEq + Debug>(bytes: &[u8], expected: T) {
 
 #[test]
 fn recordings_of_every_version_decode() {
-    for (version, file) in [(ClusterVersion::V3, V3), (ClusterVersion::V4, V4)] {
+    for (version, file) in [(ClusterVersion::FIRST, V3), (ClusterVersion(4), V4)] {
         let recorded = recorded(file);
         assert_eq!(recorded.len(), 1 + proposals().len());
         assert_decodes(&recorded[0], register());
@@ -229,11 +229,9 @@ fn recordings_of_every_version_decode() {
 #[test]
 fn version_3_is_written_exactly_as_release_0_1_0_wrote_it() {
     let mut written = vec![register().encode()];
-    written.extend(
-        proposals().iter().map(|proposal| {
-            twofold_proto::format::encode(twofold_proto::format::ClusterVersion::V3, proposal)
-        }),
-    );
+    written.extend(proposals().iter().map(|proposal| {
+        twofold_proto::format::encode(twofold_proto::format::ClusterVersion::FIRST, proposal)
+    }));
     assert_eq!(written, recorded(V3));
 }
 
@@ -251,7 +249,7 @@ fn version_4_can_gain_fields() {
     twofold_proto::v3_structs! { LaterEvent { warning, text } later { nodes }; }
 
     let later = LaterEvent { warning: true, text: "w".into(), nodes: Vec::new() };
-    for version in [ClusterVersion::V3, ClusterVersion::V4] {
+    for version in [ClusterVersion::FIRST, ClusterVersion(4)] {
         assert_eq!(format::decode(&format::encode(version, &Event::warning("w"))).as_ref(), Ok(&later));
         assert_eq!(format::decode(&format::encode(version, &later)), Ok(Event::warning("w")));
     }
@@ -260,7 +258,7 @@ fn version_4_can_gain_fields() {
 #[test]
 fn an_unknown_command_is_an_error_in_every_version() {
     // The offset of the command's variant number.
-    for (version, offset) in [(ClusterVersion::V3, 1), (ClusterVersion::V4, 5)] {
+    for (version, offset) in [(ClusterVersion::FIRST, 1), (ClusterVersion(4), 5)] {
         let mut bytes = format::encode(version, &proposals()[1]);
         assert_eq!(std::mem::replace(&mut bytes[offset], 23), 1);
         assert!(matches!(check::<Proposal>(&bytes, ClusterVersion::NEWEST), Err(FormatError::Malformed(_))));

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
-    ids::{NodeId, ViewNumber, WorkerId},
+    ids::{NodeId, WorkerId},
     links::LinkId,
     message::Life,
     time::Time,
@@ -25,11 +24,7 @@ impl ManagementNode {
     /// The reason to refuse a combined node. A request that crashes frontends could otherwise take all replicas of a group.
     pub(super) fn objection_to_frontends(&self, now: Time, life: Life) -> Option<Error> {
         self.reporters.get(&life)?.frontends?;
-        let (view, version) = (self.register.view(), self.register.version());
-        if view.number != ViewNumber::default() && version < ClusterVersion::V24 {
-            let text = version.unsupported("a combined node", ClusterVersion::V24).text;
-            return Some(Error::new(ErrorCode::JoinRefused, text));
-        }
+        let view = self.register.view();
         let (group, combined) = (view.group_of(self.config(), life.node)?, self.combined_nodes(now));
         let nodes: Vec<NodeId> = view.group_nodes(self.config(), group).collect();
         // The node whose departure disturbs least is refused.
@@ -52,7 +47,6 @@ impl ManagementNode {
         let Some(peer) = self.peers.get(&link) else { return };
         let life = Life { node: peer.endpoint.node, incarnation: peer.incarnation };
         if self.leading.is_some()
-            && self.register.version() >= ClusterVersion::V24
             && peer.endpoint.worker == WorkerId::NODE
             && self.config().api_node(life.node).is_some()
         {

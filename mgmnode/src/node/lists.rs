@@ -106,7 +106,7 @@ impl ManagementNode {
         if !self.file.roster.is_initial()
             && let Some(link) = self.links.get_mut(link).filter(|link| link.is_connected())
         {
-            link.send_versioned(Kind::NodesRep, self.register.version().max(ClusterVersion::V11), &self.file);
+            link.send_versioned(Kind::NodesRep, self.register.version(), &self.file);
         }
     }
 

@@ -78,7 +78,8 @@ impl ManagementNode {
         grant: Option<Arc<Grant>>,
         effects: &mut Vec<Effect>,
     ) {
-        let objection = self.links.objection(hello).or_else(|| self.objection(hello));
+        let objection = self.refuse_until_migrated(hello);
+        let objection = objection.or_else(|| self.links.objection(hello)).or_else(|| self.objection(hello));
         let (link, reply) = match objection {
             Some(reply) => (None, reply),
             None => self.accept(hello, effects),
@@ -340,6 +341,19 @@ impl ManagementNode {
         let name = self.file.roster.names.get(&peer.endpoint.node);
         let was_management = name.is_some_and(|name| NodeKind::Management.number_in(name).is_some());
         if was_management || self.is_management(peer.endpoint.node) || !self.can_be_told(id) {
+            return;
+        }
+        if let Some(version) = self.unmigrated_version() {
+            // The header tells a starting node why it must wait.
+            if let Some(link) = self
+                .links
+                .get_mut(id)
+                .filter(|link| kind == Kind::ConfigOrd && link.peer().worker == WorkerId::ASIDE)
+            {
+                link.send_versioned(kind, version, &self.file);
+            } else if let Some(peer) = self.peers.get_mut(&id) {
+                peer.missed |= peer.endpoint.worker != WorkerId::ASIDE;
+            }
             return;
         }
         let is_settled = !self.is_settling() || self.register.goes_by(&self.file);

@@ -461,7 +461,17 @@ impl ManagementNode {
         command: AdminCommand,
         effects: &mut Vec<Effect>,
     ) -> Option<AdminReply> {
+        let changes = !matches!(
+            command,
+            AdminCommand::Status
+                | AdminCommand::Versions
+                | AdminCommand::Finalize
+                | AdminCommand::Leader
+                | AdminCommand::Config
+                | AdminCommand::Log { .. }
+        );
         match command {
+            _ if changes && let Some(error) = self.awaited_migration() => Some(AdminReply::Refused(error)),
             AdminCommand::Status => {
                 self.call_roll(now, request);
                 None
@@ -586,7 +596,9 @@ impl ManagementNode {
             catalog: self.register.definitions().version,
             tables: self.register.definitions().table_count(),
             replicas: config.replicas,
-            trouble: self.loss(now).map(|error| error.to_string()).or_else(|| self.stopped_groups(now)),
+            trouble: (self.awaited_migration().map(|error| error.text))
+                .or_else(|| self.loss(now).map(|error| error.to_string()))
+                .or_else(|| self.stopped_groups(now)),
             system_restart: self.register.system_restart().cloned(),
             nodes: nodes(config)
                 .map(|(id, kind, name)| {

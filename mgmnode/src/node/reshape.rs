@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     config::{ClusterConfig, NodeKind},
     error::{Error, ErrorCode},
-    format::{self, ClusterVersion},
+    format::{self},
     ids::{NodeId, ViewNumber},
     time::{Duration, Time},
 };
 
 use super::{AdminReply, Effect, ManagementNode};
 use crate::{
-    config::check_ports_supported,
     events::Event,
     nodes::{NodeChange, Revision, promote},
     register::Command,
@@ -50,7 +49,7 @@ impl ManagementNode {
             return Err(error);
         }
         let revision = change.apply(self.config()).map_err(|text| Error::new(ErrorCode::BadConfig, text))?;
-        check_ports_supported(&revision.config, self.register.version())?;
+
         match (change, revision.kind) {
             (NodeChange::AddApi { .. }, _) => {}
             (NodeChange::AddManagement { .. }, _) => self.check_all_respond(now)?,
@@ -76,9 +75,6 @@ impl ManagementNode {
         }
         if self.leading.is_some_and(|(_, since)| now.since(since) < SILENCE) {
             return Err(Error::new(ErrorCode::NoLeader, "the management leader has only just been elected"));
-        }
-        if self.register.version() < ClusterVersion::V11 {
-            return Err(self.register.version().unsupported("changing nodes online", ClusterVersion::V11));
         }
         let (stored, known) = (self.config().roster.revision, self.file.roster.revision);
         if stored < known && self.reshape.proposed.is_none() {

@@ -4,7 +4,6 @@ use twofold_proto::{
     Durability,
     config::ClusterConfig,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     replication::read_only,
     sql_profile::{SqlProfile, SqlSettings},
     time::Time,
@@ -166,25 +165,11 @@ impl ManagementNode {
         let version = self.register.version();
         let usable = config::supported_part(&self.file, version);
         if self.register.has_view() {
-            if version < ClusterVersion::V11 && !usable.roster.is_initial() {
-                return Err(version.unsupported("the [nodes] section", ClusterVersion::V11).text);
-            }
             config::differences(&usable, &self.file)
                 .try_for_each(|(key, ..)| config::check_supported(key, version))
-                .and_then(|()| self.check_profile_supported(version))
-                .and_then(|()| config::check_ports_supported(&usable, version))
                 .map_err(|error| error.text.to_string())?;
         }
         Ok(usable)
-    }
-
-    /// Checks that a cluster at `version` can have the profile of this node's file.
-    pub(super) fn check_profile_supported(&self, version: ClusterVersion) -> Result<(), Error> {
-        if self.file_sql.profile == SqlProfile::Twofold {
-            Ok(())
-        } else {
-            config::check_supported(SQL_PROFILE, version)
-        }
     }
 
     /// The version of the next config.

@@ -3,7 +3,6 @@
 use twofold_proto::{
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     message::{Catalog, CatalogChange},
     sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
     time::Time,
@@ -95,7 +94,7 @@ impl ManagementNode {
 
     /// As leader: proposes a change of the catalog if it has other settings than it should. Returns whether it did.
     pub(super) fn propose_sql_settings(&mut self, now: Time) -> bool {
-        if self.register.version() < ClusterVersion::V14 || self.sql.proposed.is_some() {
+        if self.sql.proposed.is_some() {
             return false;
         }
         let (present, wanted) = (self.sql_settings(), self.wanted_sql_settings());

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use twofold_proto::{
     config::DataNodeConfig,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Endpoint, NodeId, PartitionId},
     load::Load,
     message::{DataSize, Kind, Life, Usage, control, control_with_tail},
@@ -120,7 +119,7 @@ impl ManagementNode {
         let state = &mut self.topology;
         let is_recent = state.asked.is_some_and(|asked| now.since(asked) < max_age)
             && (is_changing || !state.was_changing);
-        if is_recent || self.register.version() < ClusterVersion::V11 {
+        if is_recent {
             return;
         }
         (state.round, state.asked, state.was_changing) = (state.round + 1, Some(now), is_changing);
@@ -240,18 +239,6 @@ impl ManagementNode {
             return Err(self.no_leader());
         }
         self.objection_to_change(now).map_or(Ok(()), Err)?;
-        if self.register.version() < ClusterVersion::V11 {
-            return Err(self.register.version().unsupported("changing node groups", ClusterVersion::V11));
-        }
-        if matches!(order, Order::Replicas(_)) && self.register.version() < ClusterVersion::V17 {
-            return Err(self
-                .register
-                .version()
-                .unsupported("changing the number of replicas", ClusterVersion::V17));
-        }
-        if matches!(order, Order::Home(_)) && self.register.version() < ClusterVersion::V24 {
-            return Err(self.register.version().unsupported("a home node", ClusterVersion::V24));
-        }
         if matches!(order, Order::Groups(Action::AddGroup(_)) | Order::Replicas(_)) {
             self.concurrent_node_change().map_or(Ok(()), Err)?;
         }
@@ -293,8 +280,7 @@ impl ManagementNode {
     /// node. Returns whether it did.
     pub(super) fn advance_topology(&mut self, now: Time) -> bool {
         let Some(topology) = self.unsettled_topology() else {
-            let may_lack_home = self.register.version() >= ClusterVersion::V24
-                && self.reporters.values().any(|reporter| reporter.frontends.is_some())
+            let may_lack_home = self.reporters.values().any(|reporter| reporter.frontends.is_some())
                 && self.objection_to_change(now).is_none();
             let home = may_lack_home.then(|| self.situation(now).next_home()).flatten();
             return home

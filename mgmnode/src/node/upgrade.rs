@@ -85,10 +85,18 @@ impl ManagementNode {
         let of = |node: NodeId| {
             self.versioned_peers().filter_map(move |(peer, version)| (peer == node).then_some(version))
         };
-        let supported = |node| if node == self.id { Some(self.links.supported()) } else { of(node).min() };
+        let supported = |node| {
+            if node == self.id {
+                Some(self.links.supported())
+            } else {
+                of(node).min().or_else(|| self.announced_version(node))
+            }
+        };
+        // A cluster that awaits its migration cannot adopt a file that omits a retired node.
+        let config = if self.unmigrated_version().is_some() { &self.file } else { self.config() };
         let mut versions = Versions {
-            active: self.register.version(),
-            nodes: self.config().nodes().map(|(id, _, name)| (name, supported(id))).collect(),
+            active: self.unmigrated_version().unwrap_or(self.register.version()),
+            nodes: config.nodes().map(|(id, _, name)| (name, supported(id))).collect(),
             clients: of(NodeId(0)).collect(),
             changes: Vec::new(),
         };
@@ -106,10 +114,12 @@ impl ManagementNode {
     /// Starts to finalize an upgrade. Returns the reply, unless it follows the commit.
     pub(super) fn finalize(&mut self, now: Time, request: u64) -> Option<AdminReply> {
         let refuse = |error| Some(AdminReply::Refused(error));
-        if self.leading.is_none() {
+        if self.leading.is_none() && !self.replica.is_paused() {
             return refuse(self.no_leader());
         }
-        if let Some(error) = self.objection_to_change(now) {
+        if self.unmigrated_version().is_none()
+            && let Some(error) = self.objection_to_change(now)
+        {
             return refuse(error);
         }
         let versions = self.versions();
@@ -122,7 +132,7 @@ impl ManagementNode {
             return refuse(Error::new(ErrorCode::NotRunning, text));
         }
         let hidden = self.register.definitions().tables().find(|table| table.purpose.is_hidden());
-        if let Some(name) = hidden.map(|table| &table.name).filter(|_| versions.active < ClusterVersion::V8) {
+        if let Some(name) = hidden.map(|table| &table.name).filter(|_| versions.active.0 < 8) {
             let text = format!(
                 "cannot finalize cluster version {target}: the name of table `{name}` is now reserved for \
                  temporary tables; copy its rows to another table and drop it"
@@ -136,6 +146,11 @@ impl ManagementNode {
                  of {CATALOG_BYTES_MAX}; drop unused tables first"
             );
             return refuse(Error::new(ErrorCode::NotSupported, text));
+        }
+        if self.replica.is_paused() {
+            // The client asks again once there is a leader.
+            self.replica.resume();
+            return refuse(self.no_leader());
         }
         if self.upgrade.waiting.len() >= WAITING_MAX {
             return refuse(Error::new(ErrorCode::Overloaded, "the upgrade is already being finalized"));
@@ -176,11 +191,10 @@ impl ManagementNode {
     pub(super) fn version_objection(&self, hello: &Hello) -> Option<String> {
         let active = self.register.version();
         (hello.version < active.0 && !is_angel(hello.from)).then(|| {
-            format!(
-                "the cluster has been upgraded to cluster version {active}, and this program supports versions \
-                 up to {}; install the release that the other nodes run",
-                hello.version
-            )
+            let remedy = match hello.version < ClusterVersion::OLDEST.0 {
+ true => "install the release that the management nodes run. To upgrade from before release 0.1.3, stop all nodes first",
+ false => "install the release that the other nodes run" };
+ format!("the cluster has been upgraded to cluster version {active}, and this program supports versions up to {}; {remedy}", hello.version)
         })
     }
 

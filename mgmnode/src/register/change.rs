@@ -4,7 +4,7 @@ use twofold_proto::{
     catalog::Definitions,
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
-    format::{self, ClusterVersion},
+    format::{self},
     message::{Catalog, CatalogChange},
     sql_profile::SQL_SETTINGS_TABLE,
 };
@@ -29,7 +29,7 @@ impl Register {
             self.catalog = before;
             return Err(error);
         }
-        if self.version >= ClusterVersion::V10 && self.catalog.version != before.version {
+        if !self.replays_before(10) && self.catalog.version != before.version {
             self.history.record(&self.catalog.delta_to(&before));
             if self.catalog.identity == 0 {
                 // Incarnations are random, and the same on all replicas of the entry.
@@ -85,25 +85,25 @@ impl Register {
 
     /// The catalog passed these checks before the change, so only the affected tables can fail them.
     fn check_change(&self, before: &Definitions, is_by_user: bool) -> Result<(), Error> {
-        if self.version < ClusterVersion::V10 {
+        if self.replays_before(10) {
             return Ok(());
         }
         let after = &self.catalog;
         if is_by_user {
             check_writable(before, after)?;
             let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.stored);
-            if self.version >= ClusterVersion::V14 && settings(before) != settings(after) {
+            if !self.replays_before(14) && settings(before) != settings(after) {
                 let text = format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
                 return Err(Error::new(ErrorCode::NotSupported, text));
             }
         }
         let affected = after.affected_tables(before);
         let tables = || affected.iter().filter_map(|&id| after.table_by_id(id));
-        if self.version >= ClusterVersion::V12 {
+        if !self.replays_before(12) {
             tables().try_for_each(|table| after.check_cache(table))?;
         }
         tables().try_for_each(|new| before.table_by_id(new.id).map_or(Ok(()), |old| new.check_stubs(old)))?;
-        if self.version >= ClusterVersion::V24 {
+        if !self.replays_before(24) {
             tables().try_for_each(|table| after.check_way_back(before.table_by_id(table.id), table))?;
         }
         check_active(before, after, &affected)
@@ -112,10 +112,10 @@ impl Register {
     /// Whether the catalog may have what was put into it.
     pub(super) fn check_size(&self, what: &str) -> Result<(), Error> {
         // Replicas of older releases decide by the exact size, so only that may refuse a change.
-        if self.version > ClusterVersion::V3 && self.catalog.encoded_bytes_max() <= CATALOG_BYTES_MAX {
+        if !self.replays_before(4) && self.catalog.encoded_bytes_max() <= CATALOG_BYTES_MAX {
             return Ok(());
         }
-        let bytes = format::encode(self.version, &self.catalog).len();
+        let bytes = format::encode(self.applied_version(), &self.catalog).len();
         if bytes <= CATALOG_BYTES_MAX {
             return Ok(());
         }
@@ -136,7 +136,7 @@ impl Register {
     pub(super) fn branch_catalog(&mut self, at_ms: u64) {
         // The upper bits count the rebuilds of the store.
         let version = self.catalog.version >> 48 << 48 | at_ms;
-        if self.version >= ClusterVersion::V25 && version > self.catalog.version {
+        if !self.replays_before(25) && version > self.catalog.version {
             let before = self.catalog.clone();
             self.catalog.version = version;
             self.history.record(&self.catalog.delta_to(&before));

@@ -134,7 +134,6 @@ impl Register {
 mod tests {
     use twofold_proto::{
         constraint::{ForeignKey, ReferentialAction},
-        format::ClusterVersion,
         schema::{Column, ColumnType, Index},
     };
 
@@ -159,7 +158,7 @@ mod tests {
     }
 
     fn register() -> Register {
-        let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
+        let mut register = Register::default();
         register.create(table("parent")).unwrap();
         register.create_constrained(table("child"), referencing("other")).unwrap();
         register

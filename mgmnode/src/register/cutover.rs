@@ -47,7 +47,7 @@ impl Register {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
         }
         let (before, renamed) = (from.def.clone(), TableDef { name, ..to.def.clone() });
-        check(&renamed, self.version)?;
+        check(&renamed, self.applied_version())?;
         self.revise_constraints(&before, &renamed, constraints)?;
         self.follow_renames(&[(shadow, old.name, renamed.name.clone())]);
         self.catalog.edit(shadow, |entry| entry.table.name = renamed.name);
@@ -68,14 +68,14 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{format::ClusterVersion, schema::Index};
+    use twofold_proto::schema::Index;
 
     use super::*;
     use crate::testing::table;
 
     /// A register with the closed table `t`, and the swap that replaces it.
     fn closed() -> (Register, Swap) {
-        let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
+        let mut register = Register::default();
         register.create(table("t")).unwrap();
         register.create(table("shadow")).unwrap();
         let (old, shadow) = (register.catalog().tables[0].clone(), register.catalog().tables[1].id);

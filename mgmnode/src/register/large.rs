@@ -26,16 +26,13 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{
-        format::ClusterVersion,
-        schema::{Column, ColumnType, Table},
-    };
+    use twofold_proto::schema::{Column, ColumnType, Table};
 
     use super::*;
 
     #[test]
     fn the_table_of_parts_is_added_once_and_goes_with_its_table() {
-        let mut register = Register { version: ClusterVersion::V7, ..Register::default() };
+        let mut register = Register::default();
         let stored =
             |register: &Register| register.catalog().stored().map(|table| table.id.0).collect::<Vec<_>>();
         register.create(Table::new("t", vec![Column::new("id", ColumnType::U32)], vec![0])).unwrap();

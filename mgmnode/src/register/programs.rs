@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::TableId,
     stored_program::{PROGRAM_BYTES_MAX, PROGRAMS_MAX, ProgramChange, ProgramKey, StoredProgram},
 };
@@ -31,7 +30,7 @@ impl Register {
             ProgramChange::Create { program, precedes } => self.create_program(program, precedes)?,
             ProgramChange::Replace { old, new } => {
                 check_bytes(&new)?;
-                let key = if self.version >= ClusterVersion::V23 { old.key() } else { new.key() };
+                let key = if !self.replays_before(23) { old.key() } else { new.key() };
                 let what = described(&key);
                 if key != new.key() && self.program_place(&new.key()).is_some() {
                     return Err(Error::new(
@@ -114,8 +113,6 @@ impl Register {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        format::ClusterVersion,
-        message::CatalogChange,
         redefine::Redefinition,
         stored_program::{Activation, ProgramKind, TriggerEvent},
     };
@@ -124,7 +121,7 @@ mod tests {
     use crate::testing::table;
 
     fn register() -> Register {
-        let mut register = Register { version: ClusterVersion::V9, ..Register::default() };
+        let mut register = Register::default();
         register.create(table("t")).unwrap();
         register
     }
@@ -186,12 +183,5 @@ mod tests {
         );
         register.drop("u").unwrap();
         assert_eq!(register.catalog().programs, []);
-    }
-
-    #[test]
-    fn programs_need_cluster_version_9() {
-        let change = CatalogChange::Program(Box::new(ProgramChange::DropAll("d".into())));
-        assert!(ClusterVersion::V8.objection(&change).unwrap().text.contains("requires cluster version 9"));
-        assert_eq!(ClusterVersion::V9.objection(&change), None);
     }
 }

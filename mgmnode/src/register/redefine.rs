@@ -5,7 +5,6 @@ use std::sync::Arc;
 use twofold_proto::{
     catalog::{IndexDef, TableDef},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     redefine::{Redefinition, ViewRename},
     schema::Index,
 };
@@ -82,7 +81,7 @@ impl Register {
                 None => table.indexes.push(index.clone()),
             }
         }
-        if self.version >= ClusterVersion::V23 && table.indexes.iter().all(|index| kept(index.id).is_some()) {
+        if !self.replays_before(23) && table.indexes.iter().all(|index| kept(index.id).is_some()) {
             table.indexes.sort_by_key(|index| wanted.iter().position(|own| own.id == index.id));
         }
         for mut index in wanted.into_iter().filter(|index| index.id.0 == 0) {
@@ -92,7 +91,7 @@ impl Register {
                 .retain(|failed| (failed.table, &failed.index) != (table.id, &index.name));
             table.indexes.push(index);
         }
-        check(&table, self.version)?;
+        check(&table, self.applied_version())?;
         change.constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
         self.catalog.edit(table.id, |entry| {
             // Clients find the successor of a truncated table by its name.
@@ -131,7 +130,6 @@ impl Register {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        format::ClusterVersion,
         message::CatalogChange,
         schema::{Column, ColumnType, IndexState, Table},
         sql_view::SqlView,
@@ -141,7 +139,7 @@ mod tests {
     use super::*;
 
     fn register() -> Register {
-        let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
+        let mut register = Register::default();
         for name in ["a", "b"] {
             let columns = vec![
                 Column::new("id", ColumnType::I64),
@@ -232,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_table_that_drops_a_column_opens_once_all_nodes_know_that() {
-        let mut register = Register { version: ClusterVersion::V23, ..Register::default() };
+        let mut register = Register::default();
         let large = Column::new("large", ColumnType::Binary { max_bytes: 1 << 24 });
         let columns = vec![large, Column::new("small", ColumnType::I8), Column::new("id", ColumnType::I64)];
         register.create(Table::new("t", columns, vec![2])).unwrap();
@@ -246,7 +244,6 @@ mod tests {
             CatalogChange::Redefine { tables, views: Vec::new() }
         };
         let (large, small) = (without(0), without(1));
-        assert!(ClusterVersion::V22.objection(&small).is_some());
         assert_eq!(register.try_change(large).unwrap_err().code, ErrorCode::TableChanged);
         let version = register.try_change(small).unwrap();
         assert_eq!(register.catalog().closed, [(id, None)].into());
@@ -256,12 +253,5 @@ mod tests {
             (register.catalog().tables[0].version, &register.catalog().tables[0].primary_key),
             (2, &vec![1])
         );
-    }
-
-    #[test]
-    fn redefining_needs_cluster_version_8() {
-        let change = CatalogChange::Redefine { tables: Vec::new(), views: Vec::new() };
-        assert!(ClusterVersion::V7.objection(&change).unwrap().text.contains("requires cluster version 8"));
-        assert_eq!(ClusterVersion::V8.objection(&change), None);
     }
 }

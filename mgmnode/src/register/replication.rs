@@ -30,7 +30,7 @@ impl Register {
             self.catalog.next_table.max(next_table).max(first_table(self.view().number));
         for entry in &delta.tables {
             let table = TableDef::from_stored(&entry.table);
-            check(&table, self.version)?;
+            check(&table, self.applied_version())?;
             entry.constraints.check_for(&table)?;
         }
         let catalog = &self.catalog;
@@ -137,7 +137,7 @@ mod tests {
 
     /// A register with the table `t`, after a patch.
     fn patched(edit: impl Fn(&mut Catalog)) -> Register {
-        let mut register = Register { version: ClusterVersion::V10, ..Register::default() };
+        let mut register = Register::default();
         change(&mut register, CatalogChange::CreateTable(table("t"))).unwrap();
         let mut wanted = register.catalog().clone();
         edit(&mut wanted);
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn no_change_invalidates_the_stubs_of_a_disk_table() {
-        let mut register = Register { version: ClusterVersion::V13, ..Register::default() };
+        let mut register = Register::default();
         let columns = ["id", "indexed", "cold"].map(|name| Column::new(name, ColumnType::I64)).into();
         let table = Table { indexes: vec![Index::new("i", vec![1])], ..Table::new("t", columns, vec![0]) };
         change(&mut register, CatalogChange::CreateTable(table.on_disk())).unwrap();
@@ -189,10 +189,6 @@ mod tests {
             let patch = CatalogChange::Patch(CatalogDelta::between(before.catalog(), &wanted).to_bytes());
             let tables = vec![Redefinition { old: old.clone(), new: new.clone(), constraints: None }];
             for refused in [patch, CatalogChange::Redefine { tables, views: Vec::new() }] {
-                assert_eq!(
-                    ClusterVersion::V12.objection(&refused).is_some(),
-                    TableDef::from_stored(&new).is_on_disk()
-                );
                 assert_eq!(change(&mut register, refused), Err(ErrorCode::NotSupported));
             }
         }
@@ -228,11 +224,10 @@ mod tests {
 
     #[test]
     fn several_drops_make_one_version() {
-        let mut register = Register { version: ClusterVersion::V23, ..patched(|_| {}) };
+        let mut register = patched(|_| {});
         let version = change(&mut register, CatalogChange::CreateTable(table("u"))).unwrap();
         let drops = ["t", "missing", "u"].map(|name| CatalogChange::DropTable(name.into()));
         let patch = CatalogDelta::dropping(drops.to_vec());
-        assert!(ClusterVersion::V22.objection(&patch).is_some());
         assert_eq!(change(&mut register, patch), Ok(version + 1));
         assert_eq!(register.catalog().stored().count(), 0);
     }

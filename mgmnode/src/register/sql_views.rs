@@ -49,7 +49,7 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{format::ClusterVersion, message::CatalogChange};
+    use twofold_proto::message::CatalogChange;
 
     use super::*;
     use crate::{register::CATALOG_BYTES_MAX, testing::table};
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn tables_and_views_share_their_names() {
-        let mut register = Register { version: ClusterVersion::V5, ..Register::default() };
+        let mut register = Register::default();
         assert_eq!(register.create(table("t")), Ok(1));
         assert_eq!(register.create_view(view("v", 1), false), Ok(2));
         assert_eq!(code(register.create(table("v"))), ErrorCode::TableExists);
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn views_are_bounded_in_size() {
-        let mut register = Register { version: ClusterVersion::V5, ..Register::default() };
+        let mut register = Register::default();
         assert_eq!(code(register.create_view(view("v", VIEW_BYTES_MAX), false)), ErrorCode::BadTable);
         register.catalog.edit_views(|views| {
             *views = vec![view("large", CATALOG_BYTES_MAX - 1000).into(), view("v", 1).into()]
@@ -94,16 +94,5 @@ mod tests {
             );
         }
         assert!(register == before);
-    }
-
-    #[test]
-    fn views_need_cluster_version_5() {
-        let create = CatalogChange::CreateView { view: view("v", 1), replace: false };
-        for change in [create, CatalogChange::DropView("v".into())] {
-            assert!(
-                ClusterVersion::V4.objection(&change).unwrap().text.contains("requires cluster version 5")
-            );
-            assert_eq!(ClusterVersion::V5.objection(&change), None);
-        }
     }
 }

@@ -30,7 +30,7 @@ impl Register {
         let mut table =
             TableDef { id, version: 1, dropped_columns: Vec::new(), ..TableDef::from_stored(&table) };
         let next = number_parts(&mut table);
-        check(&table, self.version)?;
+        check(&table, self.applied_version())?;
         if self.catalog.table(&table.name).is_some() {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{}` already exists", table.name)));
         }
@@ -71,7 +71,7 @@ impl Register {
         entry.table.indexes.push(index);
         let mut table = TableDef::from_stored(&entry.table);
         let next = self.begin_index(table.indexes.last_mut().expect("it has been added"));
-        check(&table, self.version)?;
+        check(&table, self.applied_version())?;
         self.catalog.insert(TableEntry { table: table.to_stored(), ..entry });
         self.check_size(&format!("index `{name}`"))?;
         self.catalog.next_table = next;
@@ -110,7 +110,7 @@ impl Register {
         }
         let since = entry.table.version + 1;
         entry.table.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
-        check(&TableDef::from_stored(&entry.table), self.version)?;
+        check(&TableDef::from_stored(&entry.table), self.applied_version())?;
         self.catalog.insert(entry);
         self.check_size(&format!("the new columns of table `{table}`"))?;
         Ok(self.changed())

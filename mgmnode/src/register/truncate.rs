@@ -1,8 +1,7 @@
 //! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
 
 use twofold_proto::{
-    catalog::TableDef, catalog_delta::TableEntry, error::Error, format::ClusterVersion, ids::TableId,
-    schema::IndexState,
+    catalog::TableDef, catalog_delta::TableEntry, error::Error, ids::TableId, schema::IndexState,
 };
 
 use super::{Register, tables::number_parts};
@@ -25,7 +24,7 @@ impl Register {
             failed.table = id;
         }
         // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
-        if self.version >= ClusterVersion::V12 && table.purpose.is_redis() {
+        if !self.replays_before(12) && table.purpose.is_redis() {
             self.catalog.closed.insert(id, None);
         }
         self.catalog.next_table = next;
@@ -37,7 +36,6 @@ impl Register {
 mod tests {
     use twofold_proto::{
         error::ErrorCode,
-        message::CatalogChange,
         schema::{Column, ColumnType, Index, Table},
     };
 
@@ -45,7 +43,7 @@ mod tests {
     use crate::testing::table;
 
     fn register() -> Register {
-        let mut register = Register { version: ClusterVersion::V6, ..Register::default() };
+        let mut register = Register::default();
         let indexes = vec![Index::new("ordered", vec![]), Index::unique("unique", vec![1])];
         register.create(Table { indexes, ..table("t") }.fully_replicated()).unwrap();
         register.create(table("other")).unwrap();
@@ -90,12 +88,5 @@ mod tests {
         let indexes: Vec<_> = table.indexes.iter().map(|index| (&*index.name, index.state)).collect();
         assert_eq!(indexes, [("ordered", IndexState::Public), ("new", IndexState::Public)]);
         assert_eq!((table.version, table.newest_version()), (1, 2));
-    }
-
-    #[test]
-    fn truncating_needs_cluster_version_6() {
-        let change = CatalogChange::TruncateTable("t".into());
-        assert!(ClusterVersion::V5.objection(&change).unwrap().text.contains("requires cluster version 6"));
-        assert_eq!(ClusterVersion::V6.objection(&change), None);
     }
 }

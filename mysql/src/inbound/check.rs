@@ -193,10 +193,6 @@ async fn check_target(
     link: Option<&str>,
     findings: &mut Findings,
 ) -> Result<()> {
-    if let Err(error) = crate::check_version(handle, "moving in from MySQL") {
-        findings.add(Level::Problem, error.text);
-        return Ok(());
-    }
     let (catalog, links) = (host::catalog(handle).await?, State::list(handle).await?);
     if catalog.replication.standby.is_some() || handle.tables().newest().sql_settings().is_read_only {
         findings.add(Level::Problem, "this cluster is read-only");

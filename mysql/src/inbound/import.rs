@@ -43,7 +43,7 @@ impl Import<'_> {
     /// Runs the import. After a failure the databases stay read-only, and it can be run again.
     pub async fn run(self, console: &dyn Console) -> Result<()> {
         let (handle, start, follows) = (console.handle(), Instant::now(), self.follow.is_some());
-        crate::check_version(handle, "moving in from MySQL")?;
+
         let abandoned = self.abandoned(console).await?;
         let (mut source, mut findings) = (Source::open(self.settings).await?, Findings::default());
         let databases = inventory::databases(&mut source, &self.scope).await?;

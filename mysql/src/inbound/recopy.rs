@@ -8,7 +8,6 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::tables::Tables;
-use twofold_proto::format::ClusterVersion;
 use twofold_sql::bind::TableName;
 use twofold_stream::{host, replication::link as links};
 
@@ -30,10 +29,6 @@ pub(super) async fn definitions(
     scope: &Scope,
     names: &BTreeSet<TableName>,
 ) -> Result<Vec<Definition>> {
-    let version = handle.cluster_version();
-    if version < ClusterVersion::V24 {
-        return Err(version.unsupported("copying a table under a running link", ClusterVersion::V24).into());
-    }
     let is_wanted = |Listed { object, table }: &Listed| match table {
         Some(table) => names.contains(table),
         None => object.kind.is_relation() && names.contains(&object.name),

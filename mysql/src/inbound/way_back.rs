@@ -13,7 +13,6 @@ use twofold_binlog::{
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::TableDef,
-    format::ClusterVersion,
     ids::Epoch,
     mysql_replication::{BinaryLog, LogPoint, LogStatus},
     way_back::{self, Databases, WayBacks},
@@ -46,8 +45,7 @@ pub(super) struct WayBack {
     has_gtids: bool,
     /// The server options that keep it working through a restart.
     options: Vec<String>,
-    /// `None` before cluster version 24.
-    record: Option<way_back::WayBack>,
+    record: way_back::WayBack,
     /// See [`with_typed_documents`].
     resent: Vec<String>,
 }
@@ -158,20 +156,13 @@ impl WayBack {
                 (DO_FILTER, names.map(pattern).collect())
             }
         };
-        let record = if console.handle().cluster_version() >= ClusterVersion::V24 {
-            add_coverage(console.handle(), session, origin).await?;
-            let databases = match origin.is_whole_server {
-                true => Databases::AllBut(others.into_iter().chain(["mysql".into()]).collect()),
-                false => Databases::Only(origin.databases.clone()),
-            };
-            Some(way_back::WayBack { user: user.clone(), is_mariadb: source.is_mariadb, databases })
-        } else {
-            console.warn(
-                "this way back will lack partitions and AUTO_INCREMENT counters, and can stop at values that the old server \
-                 lacks, because `twofold upgrade finalize` has not run before the cutover",
-            );
-            None
+
+        add_coverage(console.handle(), session, origin).await?;
+        let databases = match origin.is_whole_server {
+            true => Databases::AllBut(others.into_iter().chain(["mysql".into()]).collect()),
+            false => Databases::Only(origin.databases.clone()),
         };
+        let record = way_back::WayBack { user: user.clone(), is_mariadb: source.is_mariadb, databases };
         let (host, mode) = (literal(host), source.variable("gtid_mode").await?);
         let mut statements = Vec::new();
         if source.is_mariadb {
@@ -232,20 +223,13 @@ impl WayBack {
         connected.map_err(|error| {
             error.within("the cutover has not begun, because the source cannot replicate from --way-back")
         })?;
-        let resent = if record.is_some() {
-            with_other_images(console.handle(), source, origin).await?
-        } else {
-            Vec::new()
-        };
+        let resent = with_other_images(console.handle(), source, origin).await?;
         Ok(WayBack { log, has_gtids: mode == "ON", options, record, resent })
     }
 
     /// Puts its limits into force. This is the last step before the databases become writable.
     pub async fn record(&self, handle: &Handle) -> Result<()> {
-        match &self.record {
-            Some(record) => set_record(handle, &record.user, Some(record)).await,
-            None => Ok(()),
-        }
+        set_record(handle, &self.record.user, Some(&self.record)).await
     }
 
     /// Locks the tables whose rows the old server must get again, before the databases become writable.

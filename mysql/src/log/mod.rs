@@ -39,7 +39,6 @@ pub(crate) fn random_number() -> Result<u128> {
 
 /// Enables the log, or changes its retention. It has every transaction that begins after this returns.
 pub async fn enable(handle: &Handle, bytes: Option<u64>, seconds: Option<u64>) -> Result<BinaryLog> {
-    crate::check_version(handle, "the binary log")?;
     if host::initialized_catalog(handle).await?.replication.standby.is_some() {
         return Err(Error::new("a standby cannot have a binary log"));
     }

@@ -104,7 +104,7 @@ impl Definitions {
         self.catalog.get_or_init(|| Arc::new(self.to_catalog()))
     }
 
-    /// An upper bound of its encoded size from cluster version 4 on.
+    /// An upper bound of its encoded size.
     pub fn encoded_bytes_max(&self) -> usize {
         /// The format's header, the numbers, and the lengths of the lists.
         const FIXED_BYTES: usize = 128;

@@ -133,7 +133,7 @@ fn a_receiver_reports_a_gap_once_and_resumes_with_a_whole_catalog() {
     let first = with_tables(3);
     let second = changed(&first, &[Change::Remove(1)]);
     let third = changed(&second, &[Change::Close(2)]);
-    let whole = |catalog: &Definitions| format::encode(ClusterVersion::V15, catalog);
+    let whole = |catalog: &Definitions| format::encode(ClusterVersion::V24, catalog);
     let delta = |old, new| [&[0xff, 15, 0], &*Update::between(old, new).to_bytes()].concat();
     let mut receiver = CatalogReceiver::default();
     let mut receive = |body: Vec<u8>| receiver.receive(&body, &Definitions::default());

@@ -1,4 +1,4 @@
-//! How a catalog travels from a management node: whole at first, and from cluster version 15 as deltas after that.
+//! How a catalog travels from a management node: whole at first, and as deltas after that.
 //!
 //! The body of a [`Kind::CatalogOrd`] is a [versioned](crate::format) [`Catalog`], or the same header, a CBOR tag and an [`Update`].
 
@@ -88,7 +88,7 @@ impl Link {
         previous: Option<&Definitions>,
         catalog: &Definitions,
     ) {
-        match previous.filter(|_| version >= ClusterVersion::V15) {
+        match previous {
             None => self.send_versioned(Kind::CatalogOrd, version, catalog),
             Some(previous) => self.send(Kind::CatalogOrd as u8, 0, |out| {
                 format::put_header(version, out);
@@ -117,7 +117,7 @@ impl CatalogReceiver {
     /// the management node send the whole catalog.
     pub fn receive(&mut self, body: &[u8], adopted: &Definitions) -> Result<Option<Definitions>, Malformed> {
         let catalog = match format::split(body) {
-            (version, update @ [TAG_BYTE, ..]) if version >= ClusterVersion::V15 => {
+            (version, update @ [TAG_BYTE, ..]) => {
                 if self.has_gap {
                     return Ok(None);
                 }

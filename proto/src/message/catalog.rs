@@ -33,26 +33,24 @@ pub struct Catalog {
     #[cbor(n(4), default)]
     #[serde(skip)]
     pub views: Vec<SqlView>,
-    /// For each table that has been truncated, by its present ID: the ID with which it was created. Requires cluster
-    /// version 6.
+    /// For each table that has been truncated, by its present ID: the ID with which it was created.
     #[cbor(n(5), default)]
     #[serde(skip)]
     pub first_ids: std::collections::BTreeMap<TableId, TableId>,
-    /// For each table that has needed one, the table of the parts of its [large values](crate::large). Requires cluster
-    /// version 7.
+    /// For each table that has needed one, the table of the parts of its [large values](crate::large).
     #[cbor(n(6), default)]
     #[serde(skip)]
     pub parts: std::collections::BTreeMap<TableId, TableId>,
-    /// The constraints of each table that has any. Requires cluster version 8.
+    /// The constraints of each table that has any.
     #[cbor(n(7), default)]
     #[serde(skip)]
     pub constraints: std::collections::BTreeMap<TableId, crate::constraint::Constraints>,
     /// The tables that refuse locks and writes during the cutover of a rebuild. Each has the shadow that is to replace it, or
-    /// `None` if it is such a replacement. Requires cluster version 8.
+    /// `None` if it is such a replacement.
     #[cbor(n(9), default)]
     #[serde(skip)]
     pub closed: std::collections::BTreeMap<TableId, Option<TableId>>,
-    /// The stored procedures, functions and triggers. Triggers fire in this order. Requires cluster version 9.
+    /// The stored procedures, functions and triggers. Triggers fire in this order.
     #[cbor(n(10), default)]
     #[serde(skip)]
     pub programs: Vec<crate::stored_program::StoredProgram>,
@@ -60,7 +58,7 @@ pub struct Catalog {
     #[cbor(n(11), default)]
     #[serde(skip)]
     pub identity: u64,
-    /// The cluster's role in replication. Requires cluster version 10.
+    /// The cluster's role in replication.
     #[cbor(n(12), default)]
     #[serde(skip)]
     pub replication: crate::replication::Replication,
@@ -196,13 +194,13 @@ pub enum CatalogChange {
     /// Drop the SQL view of this name.
     #[n(8)]
     DropView(#[n(0)] String),
-    /// Replace the table of this name by an empty one with the same definition and new IDs. Requires cluster version 6.
+    /// Replace the table of this name by an empty one with the same definition and new IDs.
     #[n(9)]
     TruncateTable(#[n(0)] String),
-    /// Give this table a table for the parts of large values, unless it has one. Requires cluster version 7.
+    /// Give this table a table for the parts of large values, unless it has one.
     #[n(10)]
     AddParts(#[n(0)] TableId),
-    /// Create a table together with its constraints. Requires cluster version 8.
+    /// Create a table together with its constraints.
     #[n(11)]
     CreateConstrained {
         /// The table, as for [`CatalogChange::CreateTable`].
@@ -212,7 +210,7 @@ pub enum CatalogChange {
         #[n(1)]
         constraints: Box<crate::constraint::Constraints>,
     },
-    /// Replace a table's constraints. Existing rows are not validated. Requires cluster version 8.
+    /// Replace a table's constraints. Existing rows are not validated.
     #[n(12)]
     ReplaceConstraints {
         /// The table.
@@ -225,14 +223,14 @@ pub enum CatalogChange {
         #[n(2)]
         new: crate::constraint::Constraints,
     },
-    /// Drop the table of this name, even if foreign keys reference it. Requires cluster version 8.
+    /// Drop the table of this name, even if foreign keys reference it.
     #[n(13)]
     DropReferenced(#[n(0)] String),
-    /// Truncate the table of this name, even if foreign keys reference it. Requires cluster version 8.
+    /// Truncate the table of this name, even if foreign keys reference it.
     #[n(14)]
     TruncateReferenced(#[n(0)] String),
     /// Change or rename tables and views, all at once and without touching rows. Fails with `TableChanged` if one of them
-    /// no longer has the expected definition. Requires cluster version 8.
+    /// no longer has the expected definition.
     #[n(15)]
     Redefine {
         /// The tables.
@@ -242,7 +240,7 @@ pub enum CatalogChange {
         #[n(1)]
         views: Vec<crate::redefine::ViewRename>,
     },
-    /// Close a table until it is swapped or its shadow is dropped. Requires cluster version 8.
+    /// Close a table until it is swapped or its shadow is dropped.
     #[n(19)]
     CloseTable {
         /// The table.
@@ -252,14 +250,14 @@ pub enum CatalogChange {
         #[n(1)]
         shadow: TableId,
     },
-    /// Replace a closed table by its shadow. Requires cluster version 8.
+    /// Replace a closed table by its shadow.
     #[n(20)]
     SwapTable(#[n(0)] Box<Swap>),
-    /// Create, alter or drop a stored procedure, function or trigger. Requires cluster version 9.
+    /// Create, alter or drop a stored procedure, function or trigger.
     #[n(21)]
     Program(#[n(0)] Box<crate::stored_program::ProgramChange>),
     /// Apply an encoded [`CatalogDelta`](crate::catalog_delta::CatalogDelta), or fail with `TableChanged` if the catalog has
-    /// another version. The sender assigns IDs. The answer also waits for joining nodes. Requires cluster version 10.
+    /// another version. The sender assigns IDs. The answer also waits for joining nodes.
     #[n(22)]
     Patch(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
 }

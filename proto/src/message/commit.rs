@@ -39,9 +39,9 @@ impl Participant {
 pub const ALONE: u8 = 32;
 /// [`ExecuteReq`] flag: the rows that are read are to have all their entries in unique indexes.
 pub const ENTER: u8 = 64;
-/// [`ExecuteReq`] flag, from cluster version 6: stop at an operation that would wait for a lock, and be ready for a [`YieldOrd`](super::YieldOrd).
+/// [`ExecuteReq`] flag: stop at an operation that would wait for a lock, and be ready for a [`YieldOrd`](super::YieldOrd).
 pub const TENTATIVE: u8 = 128;
-/// [`ExecuteReq`] flag, from cluster version 20: prepare as soon as the operations have run. They are preceded by a bincode
+/// [`ExecuteReq`] flag: prepare as soon as the operations have run. They are preceded by a bincode
 /// [`PrepareReq`] and a block with the reply to keep. It shares its bit with [`BEGIN`](super::BEGIN).
 pub const PREPARE: u8 = 16;
 

@@ -18,9 +18,9 @@ pub enum Subject {
     Locks(u32),
     /// Transactions of which it is the TC, from this one on.
     Transactions(TransactionId),
-    /// The rows that it has evicted. Requires cluster version 12.
+    /// The rows that it has evicted.
     Evictions,
-    /// Its row cache and row files. Requires cluster version 13.
+    /// Its row cache and row files.
     DiskTables,
     /// The tables that have rows with an expiry time. Requires cluster version 25.
     ExpiringTables,

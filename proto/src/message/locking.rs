@@ -1,4 +1,4 @@
-//! Lock options, ordered locking and deadlock detection, from cluster version 6. See `docs/internals/locking.md`.
+//! Lock options, ordered locking and deadlock detection. See `docs/internals/locking.md`.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,15 +30,14 @@ pub struct LockOptions {
     /// Another transaction of the same session that holds table locks for this one, or 0. Its range locks do not block
     /// the operations, and the operations fail if it has lost them.
     pub table_locks: u64,
-    /// Whether writes neither check foreign keys nor take their actions. Requires cluster version 8.
+    /// Whether writes neither check foreign keys nor take their actions.
     pub skips_foreign_keys: bool,
     /// Whether the sender applies the [rules that only SQL can](crate::catalog::Definitions::has_sql_rules), or is exempt from them.
-    /// Requires cluster version 8.
     pub applies_sql_rules: bool,
     /// Whether Insert, Write and Delete operations store exactly what they are given, even on a standby. They check no condition or
-    /// constraint, and maintain no internal table but copies. Requires cluster version 10.
+    /// constraint, and maintain no internal table but copies.
     ///
-    /// From cluster version 18, this and `applies_sql_rules` together mark the link from MySQL instead. Its writes are ordinary
+    /// This and `applies_sql_rules` together mark the link from MySQL instead. Its writes are ordinary
     /// ones, which the link's databases also accept.
     pub is_verbatim: bool,
     /// Whether a native client may write a table without firing its triggers. Requires cluster version 25.

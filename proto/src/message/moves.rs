@@ -1,4 +1,4 @@
-//! What data nodes report about partition moves, from cluster version 11. See `docs/internals/partition-moves.md`.
+//! What data nodes report about partition moves. See `docs/internals/partition-moves.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Steps of query scans, from cluster version 5. See `docs/internals/query-scans.md`.
+//! Steps of query scans. See `docs/internals/query-scans.md`.
 
 use crate::{
     error::Error,

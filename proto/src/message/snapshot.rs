@@ -1,4 +1,4 @@
-//! Snapshots, from cluster version 6. See `docs/internals/snapshots.md`.
+//! Snapshots. See `docs/internals/snapshots.md`.
 
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ pub struct SealReq {
 }
 
 /// The program of a `ScanReq` in a snapshot that returns, instead of rows, the keys that have changed since the snapshot. It
-/// returns at least those that have changed up to the sealed epoch `through`. Requires cluster version 8.
+/// returns at least those that have changed up to the sealed epoch `through`.
 pub fn changes_program(through: Epoch) -> Vec<u8> {
     // The body of a read that declares no parts cannot continue, so this is no other program.
     [&[0][..], &through.0.to_le_bytes()].concat()
@@ -69,7 +69,7 @@ pub fn changes_through(program: &[u8]) -> Option<Epoch> {
     Some(Epoch(u64::from_le_bytes(program.strip_prefix(&[0])?.try_into().ok()?)))
 }
 
-/// An optimistic snapshot, which has no pin. It precedes the message in a [`SnapshotReq`]. Requires cluster version 15.
+/// An optimistic snapshot, which has no pin. It precedes the message in a [`SnapshotReq`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Optimistic {
     /// A read fails if it meets a commit of a later epoch.

@@ -1,4 +1,4 @@
-//! The requests behind the change stream, from cluster version 10. See `docs/internals/change-stream.md`.
+//! The requests behind the change stream. See `docs/internals/change-stream.md`.
 
 use std::collections::BTreeSet;
 

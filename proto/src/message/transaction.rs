@@ -36,7 +36,7 @@ pub const SERIALIZABLE: u8 = 4;
 pub const UNDO: u8 = 8;
 /// [`TransactionReq`] flag: the transaction begins here.
 pub const BEGIN: u8 = 16;
-/// [`TransactionReq`] flag, with [`BEGIN`] and [`COMMIT`], from cluster version 20: the client needs no results, and accepts a
+/// [`TransactionReq`] flag, with [`BEGIN`] and [`COMMIT`]: the client needs no results, and accepts a
 /// refusal instead of a wait. It shares its bit with [`ALONE`](super::ALONE).
 pub const BLIND: u8 = 32;
 

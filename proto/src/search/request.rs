@@ -1,4 +1,4 @@
-//! What a query scan asks of a search index, from cluster version 21. It travels at the end of the scan's program.
+//! What a query scan asks of a search index. It travels at the end of the scan's program.
 
 use crate::wire::{Malformed, Reader, Writer};
 

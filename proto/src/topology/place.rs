@@ -1,7 +1,7 @@
 //! A partition's place in its group, and the encoding of that place as a [`Slot`].
 //!
 //! ```text
-//! rank   bits 0 to 11: position; 12 to 14: former size, or 0 (cluster version 17); 15: has a home (cluster version 24)
+//! rank   bits 0 to 11: position; 12 to 14: former size, or 0; 15: has a home
 //! ```
 
 use super::Slot;

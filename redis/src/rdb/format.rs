@@ -49,7 +49,7 @@ impl Format {
         )
     }
 
-    /// The command that serializes a key in this format. All but the default's require cluster version 24, and `Redis7`'s 25.
+    /// The command that serializes a key in this format. `Redis7`'s requires cluster version 25.
     pub fn dump_command(self) -> &'static str {
         match self {
             Format::Auto => "dump",

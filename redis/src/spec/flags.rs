@@ -30,9 +30,6 @@ pub const NO_MULTI: Flags = 1 << 11;
 /// Has keys whose positions depend on other arguments.
 pub const MOVABLEKEYS: Flags = 1 << 12;
 
-/// Requires cluster version 19.
-pub const SINCE_V19: Flags = 1 << 15;
-
 pub(super) const KEYSPACE: Flags = 1 << 16;
 pub(super) const STRING: Flags = 1 << 17;
 pub(super) const BITMAP: Flags = 1 << 18;

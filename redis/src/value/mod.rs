@@ -15,7 +15,7 @@ mod tests;
 
 use std::{borrow::Cow, cell::Cell};
 
-use twofold_proto::{format::ClusterVersion, random::Random};
+use twofold_proto::random::Random;
 
 pub use self::head::KeyType;
 pub use self::{dictionary::Dictionary, head::Type, list::List, sorted_set::SortedSet, string::ByteString};
@@ -135,7 +135,7 @@ impl<'a> Value<'a> {
             members: Tree::EMPTY,
             state: Cow::Borrowed(&[]),
             pages: Pages::new(None, 0, 0, limits),
-            buffer_bytes: 0,
+            buffer_bytes: BUFFER_BYTES,
             expiry: None,
             now,
             seed: Cell::new(seed),
@@ -193,12 +193,6 @@ impl<'a> Value<'a> {
             before.complete(command.spec.name, after, self.events.get_or_insert_default());
         }
         result.inspect_err(|_| out.bytes.truncate(start))
-    }
-
-    /// Lets further changes use the formats of a cluster version. Otherwise they use only those that every version can read.
-    #[inline]
-    pub fn set_version(&mut self, version: ClusterVersion) {
-        self.buffer_bytes = if version >= ClusterVersion::V23 { BUFFER_BYTES } else { 0 };
     }
 
     /// Records the keyspace events of further commands.

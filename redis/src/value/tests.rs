@@ -24,7 +24,7 @@ impl Rows {
     fn step(&mut self, change: impl FnOnce(&mut Value<'_>) -> Result<()>) -> Result<usize> {
         self.steps += 1;
         let (mut value, mut body) = (Value::absent(1, self.steps << 32, Limits::OWNED), Vec::new());
-        value.set_version(if self.is_old { ClusterVersion::V22 } else { ClusterVersion::V23 });
+        value.buffer_bytes = if self.is_old { 0 } else { BUFFER_BYTES };
         if let Some(head) = &self.head {
             value.open(head, None, Some(&*self));
         }

@@ -1,4 +1,4 @@
-//! The catalog log: the changes of the catalog since the manifest was written. Requires cluster version 15.
+//! The catalog log: the changes of the catalog since the manifest was written.
 //!
 //! ```text
 //! record    u32 length, u32 checksum, an `Update`, zeros up to a multiple of 512 bytes

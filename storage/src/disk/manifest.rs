@@ -48,7 +48,7 @@ pub struct Manifest {
     /// The newest catalog that it has adopted.
     #[n(8)]
     pub catalog: Catalog,
-    /// The redo that change streams can read, oldest first. Requires cluster version 10.
+    /// The redo that change streams can read, oldest first.
     #[cbor(n(9), default)]
     #[serde(skip)]
     pub spans: Vec<Span>,
@@ -172,7 +172,7 @@ mod tests {
             catalog: Catalog::default(),
             spans: Vec::new(),
         };
-        for version in (ClusterVersion::OLDEST.0..=ClusterVersion::NEWEST.0).map(ClusterVersion) {
+        for version in (ClusterVersion::FIRST.0..=ClusterVersion::NEWEST.0).map(ClusterVersion) {
             let bytes = manifest.encode_for(version);
             assert_eq!(Manifest::read(&bytes), Ok((manifest.clone(), version)));
             for at in 0..bytes.len() {

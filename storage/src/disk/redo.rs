@@ -123,13 +123,13 @@ pub enum Record<'a> {
     Complete(Epoch),
     /// Cluster time when this was written.
     Time(ClusterTime),
-    /// In this epoch, a primary used the catalog of this version. Requires cluster version 10.
+    /// In this epoch, a primary used the catalog of this version.
     Catalog(Epoch, u64),
-    /// A commit of a moving partition that change streams read from the other group. Requires cluster version 11.
+    /// A commit of a moving partition that change streams read from the other group.
     Mirrored(Images<'a>),
-    /// A partition is about to be copied from another group, so its earlier rows are void. Requires cluster version 11.
+    /// A partition is about to be copied from another group, so its earlier rows are void.
     Reset(PartitionId),
-    /// Rows of a checkpoint whose bodies are [stubs](crate::cold). Requires cluster version 13.
+    /// Rows of a checkpoint whose bodies are [stubs](crate::cold).
     Stubs(Rows<'a>),
     /// The commits of this epoch and the earlier ones precede this record, for all workers of the node. Other nodes may lack some.
     /// It was written at this cluster time. Requires cluster version 25.
@@ -253,7 +253,7 @@ pub fn parse_continuation(message: &[u8]) -> Option<u64> {
 pub enum Item<'a> {
     /// One that redo or a full checkpoint can have.
     Record(Record<'a>),
-    /// In an incremental checkpoint: the earlier rows at this place are void. Requires cluster version 16.
+    /// In an incremental checkpoint: the earlier rows at this place are void.
     Vacated(Place),
 }
 

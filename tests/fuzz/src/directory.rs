@@ -135,7 +135,7 @@ pub struct Directory<'a> {
 /// An intact directory, in which a target replaces one file.
 pub static INTACT: std::sync::LazyLock<Directory<'static>> = std::sync::LazyLock::new(|| {
     let directory = Directory {
-        manifest: manifest().encode_for(twofold_proto::format::ClusterVersion::V3).leak(),
+        manifest: manifest().encode_for(twofold_proto::format::ClusterVersion::FIRST).leak(),
         redo: file(&redo_seed()).leak(),
         checkpoint: file(&checkpoint_seed()).leak(),
     };

@@ -9,10 +9,7 @@ use twofold_client::{Cluster, Column, schema};
 use twofold_client_driver::handle::{self, HandedOut, SharedTables};
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
-use twofold_proto::{
-    catalog::ColumnDef, format::ClusterVersion, ids::TableId, message::Catalog, schema::ColumnType,
-    wire::Writer,
-};
+use twofold_proto::{catalog::ColumnDef, ids::TableId, message::Catalog, schema::ColumnType, wire::Writer};
 
 /// The types of the columns `a`, `b` and so on.
 const TYPES: &str = "int mediumint year bit(9) decimal(6,2) decimal(65,30) float char(3) binary(3) json date datetime(3) \
@@ -33,7 +30,7 @@ static HANDLES: LazyLock<[Handle; 2]> = LazyLock::new(|| {
     let tables = SharedTables::new();
     tables.publish(Tables::new(1, &catalog, 8).unwrap());
     let (client, _) = handle::Handle::new(tables, HandedOut::default());
-    client.set_cluster_version(ClusterVersion::V15);
+
     let runtime = twofold_runtime::thread::runtime().unwrap().handle().clone();
     let connection = Handle::new(Connection::by_hand(Cluster::by_hand(client, 1), runtime));
     [connection, Handle::new(Table::open(connection.get().unwrap(), "t", &[]).unwrap())]

@@ -7,7 +7,7 @@ use twofold_storage::disk::manifest::Manifest;
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 
-const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::V3, ClusterVersion::NEWEST];
+const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::FIRST, ClusterVersion::NEWEST];
 
 fn run(input: &[u8]) {
     let bytes = checksummed(input);

@@ -15,7 +15,7 @@ use twofold_storage::disk::catalog_log::Base;
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 
-const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::V3, ClusterVersion::NEWEST];
+const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::FIRST, ClusterVersion::NEWEST];
 const CONFIG: &str = "[[data]]\nid = 11\nhost = 'a'\n[[data]]\nid = 12\nhost = 'a'\n";
 
 thread_local! {

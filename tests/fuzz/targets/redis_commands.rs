@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_proto::format::ClusterVersion;
 use twofold_redis::{
     operation::{Program, Task, put_command},
     resp::{Output, Protocol, Reply},
@@ -94,8 +93,6 @@ impl Rows {
         put_command(command.spec.name, &command.args[2..], protocol, &mut commands);
         let (mut value, mut out) =
             (Value::absent(NOW_MS, step << 32 | 1, Limits::WORKER), Output::new(protocol));
-        // An API node can change a value with buffers without knowing the version.
-        value.set_version(if step % 16 == 15 { ClusterVersion::OLDEST } else { ClusterVersion::NEWEST });
         if let Some((body, expiry)) = &self.head {
             value.open(body, *expiry, Some(&*self));
         }

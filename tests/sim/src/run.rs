@@ -162,8 +162,8 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         let firsts = world.places(Kind::Data).into_iter().step_by(scenario.config.replicas.into());
         clients.into_iter().zip(firsts).for_each(|(client, data)| world.combine(client, data));
     }
-    if scenario.starts_with_old_release() {
-        world.install_old_release(scenario.upgraded_version());
+    if scenario.is_upgrade() {
+        world.install_old_release();
     }
     let mut run = Run {
         scenario,
@@ -961,7 +961,6 @@ impl Run<'_> {
     fn report(mut self) -> Report {
         let totals = self.world.totals();
         let counted = [
-            ("locks were taken from a younger transaction", totals.wounds),
             ("a deadlock was resolved", totals.deadlocks),
             ("a statement yielded its later locks", totals.ordered_waits),
             ("the rest of a request was postponed", totals.postponed),

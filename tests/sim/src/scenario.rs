@@ -8,7 +8,6 @@ use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
     Durability,
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
-    format::ClusterVersion,
     ids::NodeId,
     random::Random,
     time::Duration,
@@ -453,7 +452,7 @@ impl Scenario {
             Some(mutation) => DURABILITY_MUTATIONS.contains(&mutation),
             None => has_default_durability(self.seed),
         };
-        if !has_default && !self.starts_with_old_release() {
+        if !has_default && !self.is_upgrade() {
             self.config.durability = Durability::Memory;
         }
         self
@@ -566,7 +565,7 @@ impl Scenario {
 
     /// Lets segments be reused within a run. An older release lacks the setting.
     fn shorten_retention(&mut self) {
-        if !self.starts_with_old_release() {
+        if !self.is_upgrade() {
             self.config.change_retention = 256 << 10;
         }
     }
@@ -1034,19 +1033,6 @@ impl Scenario {
         is_chosen && self.config.replicas > 1 && !self.is_upgrade()
     }
 
-    /// Whether some nodes start with the previous release. One mutation needs aborts during Prepare, which are frequent only
-    /// under that release's wound-wait rule.
-    pub fn starts_with_old_release(&self) -> bool {
-        self.is_upgrade() || self.mutation == Some(Mutation::ConfirmBySlotAlone)
-    }
-
-    /// The newest cluster version of the release to which such a scenario upgrades. The step to version 6 changes the lock protocol,
-    /// and so is simulated most often.
-    pub fn upgraded_version(&self) -> ClusterVersion {
-        let is_newest = self.mutation.is_none() && self.seed > STABLE_SEEDS && self.seed % 16 == 5;
-        if is_newest || self.disk.is_some() { ClusterVersion::NEWEST } else { ClusterVersion::V6 }
-    }
-
     /// Whether the cluster starts with mixed releases and is upgraded during the faults. A rolling restart needs buddies.
     pub fn is_upgrade(&self) -> bool {
         match self.mutation {
@@ -1120,7 +1106,7 @@ impl Scenario {
                 Box::new(Users::new(users, None, snapshots))
             }
             Mix::Locks => {
-                let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);
+                let locks = Locks::new(self.profile == Profile::Calm);
                 Box::new(Users::new(users, patience(6, 2, 60), locks))
             }
             Mix::Seals => Box::new(Users::new(users, None, Seals)),

@@ -125,7 +125,6 @@ const RECORDED_SEEDS: &[(Mutation, u64)] = &[
 
 /// Rare paths: the fixed set has to take each of them.
 const RARE: &[&str] = &[
-    "locks were taken from a younger transaction",
     "a deadlock was resolved",
     "a deadlock spanned several nodes",
     "a statement yielded its later locks",

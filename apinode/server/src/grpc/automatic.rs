@@ -158,7 +158,7 @@ impl<'a> Automatic<'a> {
             given.assignments().filter_map(|field| schema.column_index(field.name)).collect();
         if !assigned.is_empty() {
             for (column, now) in defaults.on_update(&assigned) {
-                operation.set_on_update(column, now, self.handle.cluster_version());
+                operation.set_if_changed(column, &now);
             }
         }
         // A generated id never replaces or changes an existing row.

@@ -18,7 +18,6 @@ use twofold_apinode::redis::{Hooks, Stop};
 use twofold_proto::{
     change::{RowChange, row_changes},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Epoch, TableId},
     message::Catalog,
 };
@@ -90,11 +89,7 @@ impl Changes {
     }
 
     /// Returns once every later change will be reported.
-    pub async fn demand(&self, thread: &Thread) -> Result<Demand, Stop> {
-        let version = thread.handle.cluster_version();
-        if version < ClusterVersion::V19 {
-            return Err(version.unsupported("client tracking", ClusterVersion::V19).into());
-        }
+    pub async fn demand(&self) -> Result<Demand, Stop> {
         self.demands.fetch_add(1, Ordering::SeqCst);
         let demand = Demand(self.demands.clone());
         self.reconsider();
@@ -103,7 +98,7 @@ impl Changes {
 
     /// Returns once the changes that have been acknowledged so far are reported.
     pub async fn catch_up(&self, thread: &Thread) -> Result<(), Stop> {
-        let _demand = self.demand(thread).await?;
+        let _demand = self.demand().await?;
         let head = feed::head(&thread.handle).await?;
         // A schema change can appear in a later epoch than its reply.
         self.wait_for(head.epoch, head.catalog).await

@@ -13,7 +13,7 @@ use std::{
 use smallvec::SmallVec;
 use tokio::task::JoinHandle;
 use twofold_apinode::redis::Stop;
-use twofold_proto::{error::Error, format::ClusterVersion};
+use twofold_proto::error::Error;
 use twofold_redis::{
     fault::Fault,
     request::{Parser, ProtocolError, Request},
@@ -144,13 +144,10 @@ impl Session {
         self.client.signal(Signal::Close);
     }
 
-    /// Fails unless the cluster can store Redis data. A thread that has just started waits until it has learned the version.
-    async fn check_cluster_version(&self) -> Result<(), &'static str> {
+    /// A thread that has just started waits until it has learned the catalog.
+    async fn await_catalog(&self) -> Result<(), &'static str> {
         let (handle, start) = (&self.thread.handle, Instant::now());
-        while handle.cluster_version() < ClusterVersion::V12 {
-            if *handle.serving().borrow() {
-                return Err("ERR the Redis protocol requires cluster version 12; finish the upgrade first");
-            }
+        while !handle.tables().newest().is_known() {
             if start.elapsed() > STARTUP_WAIT {
                 return Err("LOADING this node has not reached the cluster yet");
             }
@@ -160,7 +157,7 @@ impl Session {
     }
 
     async fn serve_requests(&mut self) {
-        if let Err(text) = Box::pin(self.check_cluster_version()).await {
+        if let Err(text) = Box::pin(self.await_catalog()).await {
             self.close_with(text);
         } else if let Err(stop) = Box::pin(self.log_in_anonymously()).await {
             self.close_with(&stop.text());

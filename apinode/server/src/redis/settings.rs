@@ -40,8 +40,7 @@ pub(super) struct Notifications(u32);
 fn needed_version(name: &str, value: &[u8]) -> ClusterVersion {
     match name {
         RDB_FORMAT if Format::parse(value) == Ok(Format::Redis7) => ClusterVersion::V25,
-        RDB_FORMAT => ClusterVersion::V24,
-        _ => ClusterVersion::V19,
+        _ => ClusterVersion::OLDEST,
     }
 }
 
@@ -139,8 +138,7 @@ impl Settings {
     }
 
     async fn follow_once(&self, thread: &Thread) -> Result<(), Stop> {
-        if thread.handle.cluster_version() < ClusterVersion::V19 || thread.engine.existing(INTERNAL).is_none()
-        {
+        if thread.engine.existing(INTERNAL).is_none() {
             self.entry.send_modify(|entry| _ = entry.get_or_insert_default());
             sleep(POLL_INTERVAL).await;
             return Ok(());

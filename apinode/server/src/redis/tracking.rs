@@ -439,7 +439,7 @@ impl Session {
         let tracker = match self.tracker.take() {
             Some(tracker) => tracker,
             None => {
-                let demand = server.changes.demand(&self.thread).await?;
+                let demand = server.changes.demand().await?;
                 Arc::new(Tracker { client: self.client.clone(), options: Mutex::default(), _demand: demand })
             }
         };

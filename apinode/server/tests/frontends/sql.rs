@@ -16,45 +16,37 @@ use std::{
 };
 
 use crate::common::{
-    Fake, Faults, Sent,
+    Faults, Sent,
     mysql::{Client, Heard},
+    real::Real,
 };
 use twofold_apinode_server::sql::Server;
-use twofold_cluster_client::request::Request;
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,
     schema::{Column, ColumnType, Table},
 };
-use twofold_storage::store::ScanLimit;
 
 /// Serves from a thread of its own, which ends with the test's process.
-fn serve(fake: Fake, connections_max: usize) -> SocketAddr {
-    serve_with(crate::common::sql_server(connections_max), fake)
+fn serve(cluster: Real, connections_max: usize) -> SocketAddr {
+    serve_with(crate::common::sql_server(connections_max), cluster)
 }
 
-fn serve_with(server: Arc<Server>, fake: Fake) -> SocketAddr {
+fn serve_with(server: Arc<Server>, cluster: Real) -> SocketAddr {
     let (sender, receiver) = std::sync::mpsc::channel();
     twofold_runtime::thread::spawn("sql", move || async move {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         sender.send(listener.local_addr().unwrap()).unwrap();
-        server.serve(0, listener, fake.start()).await;
+        server.serve(0, listener, cluster.start().await).await;
     })
     .unwrap();
     receiver.recv_timeout(Duration::from_secs(60)).unwrap()
 }
 
 fn client() -> (Client, Faults) {
-    let fake = Fake::new();
-    let faults = fake.faults();
-    (client_of(serve(fake, 10)), faults)
-}
-
-/// For tables of thousands of rows: the fake sorts the whole table for each step of a scan.
-fn with_long_steps() -> Fake {
-    let mut fake = Fake::new();
-    fake.step_limit = ScanLimit { rows: 300, bytes: 128 << 10, visited: 700 };
-    fake
+    let cluster = Real::new();
+    let faults = cluster.faults.clone();
+    (client_of(serve(cluster, 10)), faults)
 }
 
 /// Of a cluster in which nothing was made yet.
@@ -114,7 +106,7 @@ fn system_tables_are_queried_as_any_other() {
 
 #[test]
 fn system_tables_tell_nobody_of_what_is_not_theirs() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut client = client_of(address);
     client.done("CREATE USER a");
     let mut other = Client::connect_as(address, "a").unwrap_or_else(|heard| panic!("{heard:?}"));
@@ -219,17 +211,16 @@ fn indexes_are_declared_told_and_used() {
 
 #[test]
 fn data_nodes_send_no_more_than_is_needed() {
-    let mut fake = Fake::new();
-    fake.step_limit = ScanLimit { rows: u32::MAX, bytes: 128 << 10, visited: 4096 };
-    let sent = fake.sent();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+    let sent = cluster.sent.clone();
+    let mut client = client_of(serve(cluster, 10));
     client.done("CREATE TABLE u (id INT PRIMARY KEY, a INT, b INT, s VARCHAR(10), KEY (a))");
     let values: Vec<String> = (0..400).map(|id| format!("({id}, {id}, {}, 's{}')", id % 5, id % 2)).collect();
     client.done(&format!("INSERT INTO u VALUES {}", values.join(", ")));
     client.done("INSERT INTO t VALUES (1, 'x', 7), (2, 'y', 8), (3, 'z', NULL)");
     // The first join samples its tables for statistics.
     client.done("SELECT 1 FROM t JOIN u ON u.id = t.n");
-    // There is one worker. The fake predates query scans, so it sends the rows of an aggregate;
+    // There is one worker. The cluster predates query scans, so it sends the rows of an aggregate;
     // tests/clients/lib/sql_queries.py checks that real data nodes aggregate.
     for (text, result, requests, sent_rows) in [
         ("SELECT b FROM u WHERE id = 7", "2", 1, 1),
@@ -274,19 +265,6 @@ fn data_nodes_send_no_more_than_is_needed() {
     assert_eq!(rows(&mut client, "SELECT COUNT(*), MAX(id) FROM u"), "401,1000");
     client.done("ROLLBACK");
     assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM u"), "400");
-}
-
-#[test]
-fn a_table_too_large_for_one_step_is_scanned_in_several() {
-    let mut fake = Fake::new();
-    fake.step_limit = ScanLimit { rows: u32::MAX, bytes: 128 << 10, visited: 200 };
-    let sent = fake.sent();
-    let mut client = client_of(serve(fake, 10));
-    let values: Vec<String> = (0..400).map(|id| format!("({id}, 'x', {})", id % 5)).collect();
-    client.done(&format!("INSERT INTO t VALUES {}", values.join(", ")));
-    *sent.lock().unwrap() = Sent::default();
-    assert_eq!(rows(&mut client, "SELECT COUNT(*), SUM(n) FROM t"), "400,800");
-    assert_eq!(*sent.lock().unwrap(), Sent { requests: 2, rows: 400 });
 }
 
 #[test]
@@ -339,9 +317,9 @@ fn text_compares_by_its_column() {
 
 #[test]
 fn tables_are_joined() {
-    let fake = with_long_steps();
-    let faults = fake.faults();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+    let faults = cluster.faults.clone();
+    let mut client = client_of(serve(cluster, 10));
     client.done("CREATE TABLE u (id INT PRIMARY KEY, t_id INT, v INT, KEY (t_id))");
     // More than go to the next step at a time.
     let values: Vec<String> = (0..2000).map(|id| format!("({id}, 's{}', {})", id % 7, id % 100)).collect();
@@ -528,24 +506,6 @@ fn a_transaction_sees_itself_and_goes_back() {
 }
 
 #[test]
-fn snapshots_and_lock_options_need_cluster_version_6() {
-    let (mut client, _) = client();
-    for statement in [
-        "SELECT * FROM t FOR UPDATE NOWAIT",
-        "SELECT * FROM t FOR SHARE SKIP LOCKED",
-        "SET repeatable_read = 'snapshot'",
-        "SET innodb_lock_wait_timeout = 1",
-    ] {
-        let heard = client.query(statement);
-        assert!(heard.number() == 1235 && format!("{heard:?}").contains("cluster version 6"), "{heard:?}");
-    }
-    for statement in ["LOCK TABLES t WRITE", "START TRANSACTION WITH CONSISTENT SNAPSHOT"] {
-        client.done(statement);
-        assert!(rows(&mut client, "SHOW WARNINGS").contains("cluster version 6"), "{statement}");
-    }
-}
-
-#[test]
 fn what_the_cluster_says_has_numbers_that_drivers_know() {
     let (mut client, faults) = client();
     let cases = [
@@ -634,7 +594,7 @@ fn the_protocol_is_kept() {
 
 #[test]
 fn there_are_so_many_connections_and_no_more() {
-    let address = serve(Fake::new(), 2);
+    let address = serve(Real::new(), 2);
     let first = Client::connect(address);
     let _second = Client::connect(address);
     let refused = || {
@@ -696,14 +656,17 @@ fn the_insert_id_names_the_row_that_was_written() {
 
 #[test]
 fn a_cluster_that_is_begun_anew_has_its_own_tables() {
-    let fake = Fake::new();
-    let begin_anew = fake.begin_anew();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+
+    let mut client = client_of(serve(cluster, 10));
     client.done("CREATE TABLE c (id INT AUTO_INCREMENT PRIMARY KEY, v INT)");
     client.done("INSERT INTO c (v) VALUES (1)");
     assert_eq!(rows(&mut client, "SELECT * FROM t"), "");
-    begin_anew();
-    assert_eq!(client.query("SELECT * FROM t").number(), 1146);
+    Real::begin_anew();
+    twofold_cluster_tests::eventually(|| {
+        let heard = client.query("SELECT * FROM t");
+        (!matches!(heard, Heard::Failed { number: 1146, .. })).then(|| format!("{heard:?}"))
+    });
     // As many changes as before: the catalog has the same version, and the tables have the same ids.
     client.done("CREATE DATABASE d");
     client.done("CREATE TABLE t (s CHAR(9) PRIMARY KEY)");
@@ -735,7 +698,7 @@ fn what_a_row_takes_is_bounded() {
 
 #[test]
 fn statements_of_a_user_have_a_bound_together() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     root.done("INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1), (3, 'c', 1)");
     root.done("CREATE USER ann WITH MAX_MEMORY 1");
@@ -773,7 +736,7 @@ fn statements_of_a_user_have_a_bound_together() {
 
 #[test]
 fn a_table_of_users_that_an_earlier_version_has_made_gets_its_new_column() {
-    let mut fake = Fake::new();
+    let mut cluster = Real::new();
     let text = |name: &str| Column::new(name, ColumnType::Text { max_chars: 255 });
     let flag = |name: &str| Column::new(name, ColumnType::Bool);
     let number = |name: &str| Column::new(name, ColumnType::U32);
@@ -782,8 +745,8 @@ fn a_table_of_users_that_an_earlier_version_has_made_gets_its_new_column() {
     columns.push(text("granted_databases"));
     columns.extend(["max_user_connections", "max_operations_per_second"].map(number));
     let table = Table { distribution_key: vec![0], ..Table::new("mysql.user", columns, vec![0, 1]) };
-    fake.answer(Request::Change(CatalogChange::CreateTable(table)));
-    let address = serve(fake, 10);
+    cluster.changes.push(CatalogChange::CreateTable(table));
+    let address = serve(cluster, 10);
     let mut root = client_of(address);
     root.done("CREATE USER ann WITH MAX_MEMORY 7");
     assert_eq!(rows(&mut root, "SELECT user, max_memory FROM mysql.user"), "ann,7");
@@ -792,7 +755,7 @@ fn a_table_of_users_that_an_earlier_version_has_made_gets_its_new_column() {
 
 #[test]
 fn a_user_is_told_as_the_statement_that_makes_it() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     let limits = "WITH MAX_USER_CONNECTIONS 5 MAX_MEMORY 1";
     root.done(&format!("CREATE USER ann IDENTIFIED BY 'secret' {limits}"));
@@ -815,7 +778,7 @@ fn a_user_is_told_as_the_statement_that_makes_it() {
 
 #[test]
 fn nobody_sees_passwords_of_others() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let (mut root, mut other) = (client_of(address), Client::connect(address));
     root.done("CREATE USER a");
     let alter = format!("ALTER USER {}", vec!["a IDENTIFIED BY 'secret'"; 1000].join(", "));
@@ -835,10 +798,10 @@ fn nobody_sees_passwords_of_others() {
 /// Its scans are no statements of it, and it must not be taken for idle meanwhile.
 #[test]
 fn a_transaction_that_scans_for_long_stays_open() {
-    let mut fake = Fake::new();
-    fake.scan_time = Duration::from_millis(110);
-    let stays = fake.stays();
-    let mut client = client_of(serve(fake, 10));
+    let mut cluster = Real::new();
+    cluster.scan_time = Duration::from_millis(110);
+    let stays = cluster.stays.clone();
+    let mut client = client_of(serve(cluster, 10));
     // More than one step of all workers together looks at.
     client.done(
         "INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1), (3, 'b', 1), (4, 'b', 1), (5, 'b', 1), (6, 'b', 1)",
@@ -892,7 +855,7 @@ fn the_server_tells_what_it_has() {
 
 #[test]
 fn users_are_made_and_use_what_is_granted() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     let refused = |user: &str| match Client::connect_as(address, user) {
         Ok(_) => (0, String::new()),
@@ -973,7 +936,7 @@ fn users_are_made_and_use_what_is_granted() {
 
 #[test]
 fn a_killed_connection_runs_no_statement_that_has_already_arrived() {
-    let mut client = Client::connect(serve(Fake::new(), 10));
+    let mut client = Client::connect(serve(Real::new(), 10));
     let kill = format!("KILL {}", rows(&mut client, "SELECT CONNECTION_ID()"));
     let packet = |text: &str| [&(text.len() as u32 + 1).to_le_bytes()[..], &[3], text.as_bytes()].concat();
     client.send_raw(&[packet(&kill), packet("SELECT 1")].concat());
@@ -984,7 +947,7 @@ fn a_killed_connection_runs_no_statement_that_has_already_arrived() {
 
 #[test]
 fn connections_are_told_and_killed() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     let values: Vec<String> = (0..400).map(|id| format!("({id}, 'a', 1)")).collect();
     root.done(&format!("INSERT INTO t VALUES {}", values.join(", ")));

@@ -408,32 +408,3 @@ fn a_shown_definition_creates_the_same_table() {
         "{spread}"
     );
 }
-
-#[test]
-fn definitions_that_older_nodes_would_misread_need_version_8() {
-    use twofold_proto::{format::ClusterVersion, message::CatalogChange};
-    let mut session = Session::new(1, Identity::root());
-    session.cluster_version = ClusterVersion::V7;
-    let is_refused = |rest: &str| {
-        let parsed = parse(&format!("CREATE TABLE d.x (a INT{rest})")).unwrap();
-        match Binder::new(&|_| None, &session, 0, &parsed).bind_statement() {
-            Ok(Statement::Define(ref define)) if let Define::CreateTable { table, .. } = &**define => {
-                ClusterVersion::V7.objection(&CatalogChange::CreateTable(table.clone())).is_some()
-            }
-            other => other.unwrap_err().text.contains("requires cluster version 8"),
-        }
-    };
-    assert!(is_refused("") && !is_refused(" PRIMARY KEY, b NVARCHAR(9) DEFAULT ('x'), KEY (b(9))"));
-    for column in [
-        "BIT",
-        "SET('a')",
-        "INT ZEROFILL",
-        "DECIMAL(39)",
-        "SERIAL",
-        "INT AS (a)",
-        "INT DEFAULT (a)",
-        "INT, KEY (b DESC)",
-    ] {
-        assert!(is_refused(&format!(" PRIMARY KEY, b {column}")), "{column}");
-    }
-}

@@ -19,7 +19,6 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    error::{Error, ErrorCode},
     failure::Failure,
     format::ClusterVersion,
     ids::{TableId, TableSet},
@@ -73,15 +72,10 @@ pub trait Backend {
     }
 
     /// The rows that reads without locks see at present.
-    fn consistency(&self) -> Consistency {
-        Consistency::Latest
-    }
+    fn consistency(&self) -> Consistency;
 
     /// The snapshot that [`Backend::consistency`] calls for. It covers at least these tables.
-    fn snapshot(&mut self, _tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
-        let error = Error::new(ErrorCode::NotSupported, "snapshots require cluster version 6");
-        Box::pin(std::future::ready(Err(error.into())))
-    }
+    fn snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>>;
 
     /// Like [`Backend::snapshot`], but its reads may fail with `SnapshotTooOld` when they meet a later change.
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
@@ -142,7 +136,7 @@ pub trait Backend {
     /// Starts a scan that returns committed rows, in the order of its index if it has one.
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>>;
 
-    /// Starts a query scan, whose replies are encoded. Requires [`ClusterState::has_query_scans`].
+    /// Starts a query scan, whose replies are encoded.
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>>;
 
     /// Creates a file that disappears when it is dropped.
@@ -298,8 +292,6 @@ pub struct Firing<'f> {
 pub struct ClusterState {
     /// The number of partitions.
     pub partitions: u16,
-    /// Whether the cluster version allows query scans.
-    pub has_query_scans: bool,
     /// The cluster version, which decides what programs can contain.
     pub version: ClusterVersion,
 }
@@ -307,8 +299,6 @@ pub struct ClusterState {
 /// See [`Backend::consistency`]. A SERIALIZABLE transaction locks what it reads instead of using a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
-    /// Each request sees the latest committed rows. The cluster has neither snapshots nor lock options.
-    Latest,
     /// A statement sees one moment.
     Statement,
     /// Likewise for an autocommit statement, whose snapshot also excludes all commits that begin after it is open.
@@ -350,7 +340,7 @@ pub enum Route {
     Independent,
     /// As one request of the open transaction, followed by this end.
     Transaction(End),
-    /// As one request of the open transaction that does not wait for locks. Never used with [`Consistency::Latest`].
+    /// As one request of the open transaction that does not wait for locks.
     WithoutWaiting(WhenLocked),
 }
 

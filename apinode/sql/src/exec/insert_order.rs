@@ -8,7 +8,6 @@ use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     message::WhenLocked,
     operation::{LockMode, Operation, OperationKind},
     range_lock::Release,
@@ -35,7 +34,7 @@ struct NewKey {
 impl Env<'_> {
     /// Whether inserts into this table go through [`Env::insert_in_order`].
     pub(super) fn orders_inserts(&self, table: &BoundTable) -> bool {
-        table.schema.has_unique() && self.backend.cluster().version >= ClusterVersion::V14
+        table.schema.has_unique()
     }
 
     /// Runs inserts. A failure names the first row that fails, and the rows before it may have been written.

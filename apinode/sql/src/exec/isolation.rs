@@ -5,8 +5,8 @@ use std::rc::Rc;
 use twofold_cluster_client::request::Isolation;
 use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
-    error::ErrorCode, format::ClusterVersion, locking_scan::Contended, message::WhenLocked,
-    metadata_lock::Intent, operation::LockMode,
+    error::ErrorCode, locking_scan::Contended, message::WhenLocked, metadata_lock::Intent,
+    operation::LockMode,
 };
 
 use super::{Consistency, Env, Snapshot, backend::Backend};
@@ -58,9 +58,7 @@ pub(super) fn locks_plain_reads(backend: &dyn Backend, is_write: bool) -> bool {
 
 /// Whether an autocommit statement needs a transaction from its start, to hold the locks of its locking clauses.
 pub(super) fn needs_transaction(backend: &dyn Backend, footprint: &Footprint) -> bool {
-    footprint.has_locking_reads
-        && backend.transaction().is_none()
-        && backend.consistency() != Consistency::Latest
+    footprint.has_locking_reads && backend.transaction().is_none()
 }
 
 /// Whether a scan keeps the lock on a key that it looks up and that has no row, at any isolation level.
@@ -92,7 +90,7 @@ impl Env<'_> {
 
     /// Whether scans can report locked and uncommitted rows to the open transaction.
     pub(super) fn has_locking_scans(&self) -> bool {
-        self.backend.transaction_handle().is_some() && self.backend.cluster().version >= ClusterVersion::V14
+        self.backend.transaction_handle().is_some()
     }
 
     /// Marks the locks taken so far, if those that the next requests take in vain should be [released](Env::release). As in
@@ -133,7 +131,7 @@ impl Env<'_> {
         let (consistency, locks_all) = (self.backend.consistency(), self.locks_plain_reads());
         match scan.lock {
             _ if scan.when_locked == WhenLocked::Skip => LockMode::None,
-            LockMode::Exclusive if locks_all && consistency != Consistency::Latest => LockMode::Exclusive,
+            LockMode::Exclusive if locks_all => LockMode::Exclusive,
             _ if locks_all => LockMode::Shared,
             lock if consistency == Consistency::Transaction => lock,
             _ => LockMode::None,
@@ -159,10 +157,7 @@ impl Env<'_> {
 
     /// Whether a scan without a locking clause must show the same moment as the statement's other reads.
     pub(super) fn is_consistent(&self) -> bool {
-        self.backend.consistency() != Consistency::Latest
-            && !self.locks_plain_reads()
-            && !self.is_dry()
-            && !self.reads_latest
+        !self.locks_plain_reads() && !self.is_dry() && !self.reads_latest
     }
 
     /// Whether a consistent scan needs no snapshot, provided that one reply completes it.

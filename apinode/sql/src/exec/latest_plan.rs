@@ -162,10 +162,7 @@ fn type_of(value: &Datum) -> SqlType {
 /// The tables whose rows a query scan can read. A transaction's locks and writes hide rows from it.
 pub(super) fn remote_tables(query: &Query, backend: &dyn Backend) -> BTreeSet<TableId> {
     // The transaction that such a statement is about to begin may be SERIALIZABLE.
-    if locks_plain_reads(backend, query.footprint.is_write)
-        || needs_transaction(backend, &query.footprint)
-        || !backend.cluster().has_query_scans
-    {
+    if locks_plain_reads(backend, query.footprint.is_write) || needs_transaction(backend, &query.footprint) {
         return BTreeSet::new();
     }
     let is_written = |id| backend.transaction().is_some_and(|open| open.written.may_include(id, None));

@@ -6,10 +6,7 @@
 use std::{cell::Cell, io};
 
 use twofold_expr::{error::SqlError, value::Datum};
-use twofold_proto::{
-    error::{Error, ErrorCode},
-    format::ClusterVersion,
-};
+use twofold_proto::error::{Error, ErrorCode};
 
 use super::{Consistency, Halt, Pending, ResultWriter, backend::Backend};
 use crate::{
@@ -72,8 +69,7 @@ impl Attempt {
     ) -> Option<Attempt> {
         let is_repeatable = !footprint.is_write && !footprint.has_locking_reads && !backend.runs_programs();
         let is_possible = is_repeatable
-            && matches!(backend.consistency(), Consistency::Statement | Consistency::StrictStatement)
-            && backend.cluster().version >= ClusterVersion::V15;
+            && matches!(backend.consistency(), Consistency::Statement | Consistency::StrictStatement);
         (is_possible && backoff.admits() && writer.rewind()).then(Attempt::default)
     }
 

@@ -9,7 +9,6 @@ use twofold_proto::{
     constraint::Relation,
     error::ErrorCode,
     failure::Failure,
-    format::ClusterVersion,
     key::encode_key,
     metadata_lock::Intent,
     operation::{Assignment, Change, LockMode, Operation, OperationKind},
@@ -25,7 +24,7 @@ impl Env<'_> {
     /// Whether writes to this table go through [`Env::write_children`].
     #[inline]
     pub(super) fn has_parents(&self, table: &Schema) -> bool {
-        !table.constraints().to_parents.is_empty() && self.backend.cluster().version >= ClusterVersion::V14
+        !table.constraints().to_parents.is_empty()
     }
 
     /// Whether a request can be sent again after it has failed. One that commits takes the earlier requests with it.

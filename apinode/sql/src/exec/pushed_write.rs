@@ -14,7 +14,6 @@ use twofold_proto::{
     error::Error,
     evaluate::EXPRESSION_COLUMN,
     filter::{Comparison, FilterBuilder},
-    format::ClusterVersion,
     operation::{Change, Operation, OperationKind},
     value::Value,
 };
@@ -90,7 +89,7 @@ impl RowChanges {
         let mut changes = changes.filter(|_| !has_warned && !has_assigned)?;
         for (column, declared) in table.columns.iter().enumerate() {
             if declared.update_now && assignments.iter().all(|(assigned, _)| *assigned != column) {
-                if env.backend.cluster().version < ClusterVersion::V14 || table.schema.parts().is_some() {
+                if table.schema.parts().is_some() {
                     return None;
                 }
                 let now = clock_for(declared.sql_type, now, &context.time_zone);

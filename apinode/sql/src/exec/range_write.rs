@@ -10,7 +10,6 @@ use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, FilterBuilder},
-    format::ClusterVersion,
     ids::{IndexId, PartitionId, Version},
     index::EntryRange,
     limits::ROW_BYTES_MAX,
@@ -92,7 +91,6 @@ impl<'e> RangeWrite<'e> {
             || values.any(Expr::is_volatile)
             || write.table.schema.parts().is_some()
             || env.backend.runs_programs()
-            || env.backend.cluster().version < ClusterVersion::V14
         {
             return None;
         }
@@ -220,10 +218,8 @@ impl<'e> Env<'e> {
         let has_deferred = self.backend.locked().is_some_and(|locked| locked.rows.has_unsent());
         let (write, scan) = (self.range_write.as_ref()?, reader.scan);
         // A failed request must leave no range locked, so its transaction has to end with it.
-        let can_lock_ranges = !self.is_interactive
-            && ranges.len() <= RANGES_MAX
-            && self.backend.takes_shortcuts()
-            && self.backend.cluster().version >= ClusterVersion::V23;
+        let can_lock_ranges =
+            !self.is_interactive && ranges.len() <= RANGES_MAX && self.backend.takes_shortcuts();
         if write.needs_order()
             || has_deferred
             || !(scan.returns_key() && reader.locks && reader.key_filters.is_empty() && reader.rows.is_none())
@@ -231,7 +227,6 @@ impl<'e> Env<'e> {
             || self.may_have_written(scan.table.schema.id)
             || scan.table.schema.is_on_disk()
             || !self.is_interactive && !self.is_repeatable(Route::Transaction(End::Commit))
-            || self.backend.cluster().version < ClusterVersion::V15
         {
             return None;
         }

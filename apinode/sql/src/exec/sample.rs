@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_cluster_client::{
-    query::{Query, QuerySource},
-    scan,
-};
+use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
     error::SqlError,
@@ -15,9 +12,8 @@ use twofold_expr::{
         tree::{Output, Program},
     },
 };
-use twofold_proto::filter::FilterBuilder;
 
-use super::{IndexScan, backend::Backend, read::decode};
+use super::backend::Backend;
 use crate::{
     bind::tree::BoundTable,
     plan::statistics::{TableStatistics, sample_shape},
@@ -29,8 +25,6 @@ const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(300);
 /// The change of the row count that makes a sample obsolete.
 const DRIFT_MAX: f64 = 0.1;
-/// Before cluster version 5, rows cannot be counted cheaply. A table that fills its sample is taken to be this much larger.
-const UNCOUNTED_FACTOR: u64 = 100;
 
 /// Statistics of a table that are recent enough.
 pub async fn current(
@@ -51,10 +45,7 @@ pub async fn current(
             let mut checked = TableStatistics::clone(&known);
             checked.checked_at = now;
             backend.store_statistics(Arc::new(checked));
-            let total = match backend.cluster().has_query_scans {
-                true => sample(table, &[], 0, backend).await?.1,
-                false => sample(table, &[], sample_shape(schema).1, backend).await?.1,
-            };
+            let total = sample(table, &[], 0, backend).await?.1;
             let has_drifted = (total.max(1) as f64 - known.rows).abs() > DRIFT_MAX * known.rows;
             if has_drifted { analyze(table, backend).await } else { Ok(known) }
         }
@@ -84,19 +75,6 @@ async fn sample(
     backend: &mut dyn Backend,
 ) -> Result<(Batch, u64), SqlError> {
     let (schema, mut all, mut total) = (table.schema.clone(), Batch::new(columns.len()), 0);
-    if !backend.cluster().has_query_scans {
-        let program = scan::program(columns, &FilterBuilder::new(), None);
-        let mut replies = backend.scan(IndexScan { schema, program, ranges: None });
-        while let Some(results) = replies.next(0).await? {
-            for result in results.iter().take(rows - all.len()) {
-                decode(table, [columns, columns], result?, None, &mut all)?;
-            }
-            if all.len() == rows {
-                return Ok((all, rows as u64 * UNCOUNTED_FACTOR));
-            }
-        }
-        return Ok((all.clone(), all.len() as u64));
-    }
     let columns: Vec<_> = columns.iter().map(|column| (*column, table.sql_type((*column).into()))).collect();
     let output = Output::Rows(
         columns.iter().enumerate().map(|(at, (_, sql_type))| Expr::Column(at, *sql_type)).collect(),

@@ -233,7 +233,6 @@ pub(super) fn open<'e>(
 /// Whether a query scan can serve a scan. It neither locks rows nor sees the transaction's writes.
 pub(super) fn can_query(scan: &Scan, env: &Env<'_>) -> bool {
     !env.locks_rows(scan)
-        && env.backend.cluster().has_query_scans
         && !env.may_have_written(scan.table.schema.id)
         && !may_read_parts(scan)
         && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())))

@@ -16,8 +16,8 @@ use twofold_expr::{
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::{
-    error::Error, filter::FilterBuilder, format::ClusterVersion, ids::PartitionId, index::EntryRange,
-    operation::LockMode, result::ResultRef, schema::Index, value::Value, wire::Reader as Bytes,
+    error::Error, filter::FilterBuilder, ids::PartitionId, index::EntryRange, operation::LockMode,
+    result::ResultRef, schema::Index, value::Value, wire::Reader as Bytes,
 };
 
 use super::{
@@ -92,9 +92,7 @@ pub(super) fn skip_scan<'e>(
         skipped_index(scan).filter(|_| is_plain(scan, demand, env) && scan::can_query(scan, env))?;
     let (mut values, demand) = (LeadingValues::new(scan, index, depth, env).ok()?, demand.clone());
     report(plan, scan, index, "Using index for skip scan", env);
-    if env.backend.cluster().version >= ClusterVersion::V15
-        && workers_skip(scan, (index, depth), &env.context)
-    {
+    if workers_skip(scan, (index, depth), &env.context) {
         return Some(scan::query_ranges(plan, scan, (index, vec![EntryRange::default()]), &demand, env));
     }
     Some(Opened::new(async move |env, sink| {
@@ -120,7 +118,7 @@ pub(super) fn skip_scan<'e>(
 
 /// Whether the workers can seek past the duplicates of a DISTINCT by themselves.
 fn workers_find_groups(scan: &Scan, env: &Env<'_>) -> bool {
-    scan::can_query(scan, env) && env.backend.cluster().version >= ClusterVersion::V15
+    scan::can_query(scan, env)
 }
 
 fn report(plan: &Plan, scan: &Scan, index: usize, note: &str, env: &mut Env<'_>) {

@@ -9,7 +9,7 @@ use std::{
 
 use twofold_expr::{
     budget::Kept,
-    error::{SqlError, codes},
+    error::SqlError,
     expression::{Context, GivenValue},
     sql_mode::SqlMode,
     types::SqlType,
@@ -18,7 +18,7 @@ use twofold_expr::{
 use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
-    Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply,
+    Client, Demand, Env, Flow, Halt, ResultWriter, apply,
     backend::Backend,
     explain, insert,
     isolation::needs_transaction,
@@ -212,10 +212,6 @@ pub async fn execute(
         }
         let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
         let footprint = query.footprint;
-        if footprint.avoids_waits && backend.consistency() == Consistency::Latest {
-            let text = "NOWAIT and SKIP LOCKED require cluster version 6";
-            return Err(SqlError::new(codes::NOT_SUPPORTED, text).into());
-        }
         let (previous, trace) = (BTreeMap::new(), is_dry.map(|dry| Trace::new(dry, backend.round_trips())));
         let attempt = is_optimistic.then(|| Attempt::new(&footprint, &compiled.backoff, backend, writer));
         let attempt = attempt.flatten();

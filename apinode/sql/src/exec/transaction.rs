@@ -104,9 +104,7 @@ impl Env<'_> {
         route: Route,
         purpose: LockUse,
     ) -> Result<Results, Failure> {
-        if operations.is_sorted_by_key(|operation| &operation.key)
-            || self.backend.consistency() == Consistency::Latest
-        {
+        if operations.is_sorted_by_key(|operation| &operation.key) {
             return self.backend.execute_for(operations, route, purpose).await;
         }
         let mut order: Vec<usize> = (0..operations.len()).collect();

@@ -1,4 +1,4 @@
-//! The grants that need cluster version 9, and their stored form.
+//! Grants other than all privileges on a database, and their stored form.
 
 use std::cmp::Ordering;
 

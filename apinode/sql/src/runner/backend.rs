@@ -141,7 +141,7 @@ impl Runner {
 
     /// Whether a failed statement has left no trace and could succeed if it ran again. `in_transaction` is the state before it.
     fn can_repeat(&self, error: &SqlError, in_transaction: bool) -> bool {
-        let Some(failure) = error.failure.as_ref().filter(|_| self.has_snapshots()) else { return false };
+        let Some(failure) = error.failure.as_ref() else { return false };
         Backend::transaction(self).is_some() == in_transaction
             && !self.runs_programs()
             && !self.metadata.is_stale
@@ -160,11 +160,7 @@ impl Runner {
 impl Backend for Runner {
     fn cluster(&self) -> ClusterState {
         let partitions = self.handle().tables().partitions;
-        ClusterState {
-            partitions,
-            has_query_scans: self.handle().has_query_scans(),
-            version: self.handle().cluster_version(),
-        }
+        ClusterState { partitions, version: self.handle().cluster_version() }
     }
 
     fn transaction(&self) -> Option<Transaction<'_>> {
@@ -197,7 +193,7 @@ impl Backend for Runner {
 
     fn locked(&mut self) -> Option<Locked<'_>> {
         // A commit does not name the session's table locks, so an update that it carried would wait for them.
-        let may_defer = self.transaction.is_open() && self.table_locks.is_none() && self.has_snapshots();
+        let may_defer = self.transaction.is_open() && self.table_locks.is_none();
         if may_defer { self.transaction.locked() } else { None }
     }
 

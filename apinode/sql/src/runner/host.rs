@@ -89,9 +89,6 @@ pub trait Cluster {
     /// Likewise for a query scan.
     fn query(&self, query: Query, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Vec<u8>>>;
 
-    /// Whether plans may use query scans.
-    fn has_query_scans(&self) -> bool;
-
     /// The cluster version that the client has learned. It never decreases.
     fn cluster_version(&self) -> ClusterVersion;
 

@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{Context, Level},
     value::Datum,
 };
-use twofold_proto::{format::ClusterVersion, replication::read_only, sql_profile::SqlSettings};
+use twofold_proto::{replication::read_only, sql_profile::SqlSettings};
 
 use super::{Runner, table_locks::changed_tables};
 use crate::{
@@ -77,12 +77,6 @@ impl Runner {
     }
 
     async fn store_read_only(&mut self, is_read_only: bool) -> Result<(), SqlError> {
-        let version = self.handle().cluster_version();
-        if version < ClusterVersion::V15 {
-            // Dumps set global variables to the values that they have here.
-            let error = version.unsupported("read_only", ClusterVersion::V15);
-            return if is_read_only { Err(error.into()) } else { Ok(()) };
-        }
         if is_read_only && (self.transaction.is_open() || self.session.locked_tables) {
             let text = "Can't execute the given command because you have active locked tables or an active transaction";
             return Err(SqlError::new(codes::LOCK_OR_ACTIVE_TRANSACTION, text));

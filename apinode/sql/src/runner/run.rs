@@ -310,7 +310,7 @@ impl Runner {
         let is_autocommit = !self.transaction.is_open() && self.session.autocommit;
         let entered = match statement.program_tables {
             Some(_) => self.enter_with_programs(statement),
-            None => self.needs_transaction(statement, &context).then(|| self.enter_statement()),
+            None => self.needs_transaction(statement).then(|| self.enter_statement()),
         };
         let mut result = match self.time_limit {
             Some(limit) if depth == 0 => {
@@ -572,7 +572,7 @@ impl Runner {
                 self.session.set_names(charset, collation.as_deref(), context)
             }
             Setting::Transaction { isolation, read_only, session: true } => {
-                self.session.set_isolation(isolation.unwrap_or(self.session.isolation));
+                self.session.isolation = isolation.unwrap_or(self.session.isolation);
                 self.session.read_only = read_only.unwrap_or(self.session.read_only);
                 Ok(())
             }

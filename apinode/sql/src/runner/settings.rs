@@ -15,9 +15,6 @@ impl Runner {
     /// Updates the session's copy of the cluster settings before a statement that begins at `now`.
     pub(super) async fn update_settings(&mut self, now: Time) {
         self.session.cluster_version = self.handle().cluster_version();
-        if !self.has_snapshots() {
-            return;
-        }
         let is_fresh = self.thread.settings.get().is_some_and(|(read_at, ..)| now < read_at + LIFETIME);
         if !is_fresh || self.session.cluster.is_none() {
             Box::pin(self.read_settings(now)).await;

@@ -9,10 +9,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     value::Datum,
 };
-use twofold_proto::{
-    error::{ErrorCode, counted},
-    format::ClusterVersion,
-};
+use twofold_proto::error::{ErrorCode, counted};
 
 use super::{
     Counter, Digest, Executed, Presence, Stop,
@@ -438,7 +435,7 @@ impl Runner {
             ImplicitCommit::CommitAndUnlock => self.commit_and_unlock().await?,
         }
         let awaited = Binder::new(&|_| None, &self.session, 0, parsed).awaited_before(&error);
-        if awaited.is_empty() || self.session.cluster_version < ClusterVersion::V14 {
+        if awaited.is_empty() {
             return Err(error);
         }
         let names: Vec<String> = awaited.iter().map(TableName::catalog).collect();

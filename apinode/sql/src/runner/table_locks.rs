@@ -11,7 +11,6 @@ use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::TableId,
     message::WhenLocked,
     metadata_lock::{Barred, Binding, MetadataRequest},
@@ -210,8 +209,7 @@ impl Runner {
             when_locked,
             timeout: self.session.row_lock_timeout(),
             table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
-            skips_foreign_keys: !self.session.checks_foreign_keys()
-                && self.handle().cluster_version() >= ClusterVersion::V8,
+            skips_foreign_keys: !self.session.checks_foreign_keys(),
             // Together, these two mark the link from MySQL.
             applies_sql_rules: self.session.is_replica,
             is_verbatim: self.session.is_replica,
@@ -226,10 +224,6 @@ impl Runner {
 
     /// FLUSH TABLES WITH READ LOCK. It omits the system tables, which hold the leases and counters that readers need.
     pub(super) async fn lock_all_tables(&mut self) -> Result<(), SqlError> {
-        let version = self.handle().cluster_version();
-        if version < ClusterVersion::V6 {
-            return Err(version.unsupported("FLUSH TABLES WITH READ LOCK", ClusterVersion::V6).into());
-        }
         if self.session.locked_tables {
             let text = "Can't execute the given command because you have active locked tables or an active transaction";
             return Err(SqlError::new(codes::LOCK_OR_ACTIVE_TRANSACTION, text));
@@ -408,7 +402,6 @@ impl Runner {
         drain: Duration,
         wait: &mut TableWait,
     ) -> Result<Open, Failure> {
-        let version = self.handle().cluster_version();
         let mut open = Open::for_locks(self.handle(), None).yielding();
         let mut run = async |open: &mut Open, requests: Vec<Operation>, binding| {
             for some in requests.chunks(TABLES_AT_ONCE) {
@@ -423,16 +416,14 @@ impl Runner {
             let gate = |(schema, mode): &(&Schema, LockMode)| {
                 request_for(schema, MetadataRequest::Gate { barred: barred_by(*mode), admits_before })
             };
-            tables.iter().filter(|_| version >= ClusterVersion::V14).map(gate).collect()
+            tables.iter().map(gate).collect()
         };
-        let drained = tables
-            .iter()
-            .filter(|(_, mode)| version >= ClusterVersion::V14 && barred_by(*mode) == Barred::All);
+        let drained = tables.iter().filter(|(_, mode)| barred_by(*mode) == Barred::All);
         let drains: Vec<_> = drained.map(|(schema, _)| request_for(schema, MetadataRequest::Drain)).collect();
         let binding = Some(Binding { catalog: bound, ..Binding::default() });
         // After a deadlock, the running transactions may need tables that they do not hold yet.
         let is_repeated = !drain.is_zero();
-        if readers_pass && !is_repeated && version >= ClusterVersion::V14 {
+        if readers_pass && !is_repeated {
             let gate = MetadataRequest::Gate { barred: Barred::Writers, admits_before: 0 };
             for request in [gate, MetadataRequest::AwaitWriters { before: u64::MAX }] {
                 run(
@@ -443,8 +434,7 @@ impl Runner {
                 .await?;
             }
         }
-        if !is_repeated && version >= ClusterVersion::V14 && (2..=ORDERED_TABLES_MAX).contains(&drains.len())
-        {
+        if !is_repeated && (2..=ORDERED_TABLES_MAX).contains(&drains.len()) {
             // As in MySQL, a table stays in use while the statement waits for one whose name comes earlier.
             let mut by_name: Vec<_> =
                 tables.iter().filter(|(_, mode)| barred_by(*mode) == Barred::All).collect();
@@ -456,24 +446,14 @@ impl Runner {
             }
         }
         run(&mut open, gates(if is_repeated { from } else { 0 }), binding).await?;
-        if version >= ClusterVersion::V9 {
-            // Clients other than SQL cannot say which tables they hold, so this gate goes by the age of their transactions.
-            let from = if version >= ClusterVersion::V14 {
-                from.max(self.handle().wall_clock() as u64)
-            } else {
-                from
-            };
-            run(
-                &mut open,
-                tables.iter().map(|(schema, _)| Operation::lock_gate(schema, from)).collect(),
-                None,
-            )
+        // Clients other than SQL cannot say which tables they hold, so this gate goes by the age of their transactions.
+        let from = from.max(self.handle().wall_clock() as u64);
+        run(&mut open, tables.iter().map(|(schema, _)| Operation::lock_gate(schema, from)).collect(), None)
             .await?;
-            let end = self.handle().now() + drain;
-            while let Some(left) = Some(end.since(self.handle().now())).filter(|left| !left.is_zero()) {
-                self.handle().sleep(left.min(DRAIN_MIN * 8)).await;
-                open.stay(self.handle()).await?;
-            }
+        let end = self.handle().now() + drain;
+        while let Some(left) = Some(end.since(self.handle().now())).filter(|left| !left.is_zero()) {
+            self.handle().sleep(left.min(DRAIN_MIN * 8)).await;
+            open.stay(self.handle()).await?;
         }
         if is_repeated {
             run(&mut open, drains.clone(), binding).await?;
@@ -547,11 +527,8 @@ impl Runner {
         match self.table_locks.as_ref().filter(|locks| locks.tables.contains_key(&table)) {
             Some(locks) => {
                 let holder = locks.holder.as_ref().ok_or_else(lost)?;
-                if self.handle().cluster_version() >= ClusterVersion::V14 {
-                    let gate =
-                        MetadataRequest::Gate { barred: self.barred_by_write_lock(), admits_before: 0 };
-                    holder.extend(request_for(copy, gate)).await?;
-                }
+                let gate = MetadataRequest::Gate { barred: self.barred_by_write_lock(), admits_before: 0 };
+                holder.extend(request_for(copy, gate)).await?;
                 holder.extend(lock_of(copy, LockMode::Exclusive)).await
             }
             None => Ok(()),

@@ -11,9 +11,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::{
-    Durability, format::ClusterVersion, mysql_replication::BinaryLog, replication::SITES_MAX,
-};
+use twofold_proto::{Durability, mysql_replication::BinaryLog, replication::SITES_MAX};
 
 use super::{
     Charsets, FunctionSettings, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
@@ -114,7 +112,7 @@ impl Session {
     }
 
     /// The longest wait for a lock on a whole table: `lock_wait_timeout`. Its default is MySQL's under the InnoDB profile,
-    /// and otherwise the timeout for row locks. `None` before cluster version 6.
+    /// and otherwise the timeout for row locks. `None` until the session has read the cluster settings.
     pub(crate) fn table_lock_timeout(&self) -> Option<Duration> {
         let default = self.cluster?.lock_wait_timeout;
         let seconds = self.variables.get(TABLE_LOCK_TIMEOUT).and_then(Datum::to_i128);
@@ -197,9 +195,6 @@ impl Session {
             }
             REPLICA => {
                 self.require(Privilege::Super)?;
-                if self.cluster_version < ClusterVersion::V18 {
-                    return Err(self.cluster_version.unsupported(REPLICA, ClusterVersion::V18).into());
-                }
                 self.is_replica = flag(value, false)?;
             }
             "autocommit" => self.autocommit = flag(value, true)?,
@@ -250,15 +245,14 @@ impl Session {
             }
             "transaction_isolation" | "tx_isolation" => {
                 let level = value.map_or(self.default_isolation().name().into(), Datum::text);
-                self.set_isolation(Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?);
+                self.isolation = Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?;
             }
             REPEATABLE_READ => {
                 self.snapshot_repeatable_read = match value {
                     None => self.cluster.map(|cluster| cluster.snapshot_repeatable_read),
                     Some(value) => match value.text().to_lowercase().as_str() {
                         "serializable" => Some(false),
-                        "snapshot" if self.cluster.is_some() => Some(true),
-                        "snapshot" => return Err(needs_version_6(&name, value)),
+                        "snapshot" => Some(true),
                         _ => return Err(wrong(value)),
                     },
                 };
@@ -266,12 +260,10 @@ impl Session {
             LOCK_WAIT_TIMEOUT => {
                 self.lock_wait_timeout = match value {
                     None => None,
-                    Some(value) if self.cluster.is_some() => {
+                    Some(value) => {
                         let seconds = clamped(&name, value, 1, LOCK_WAIT_TIMEOUT_MAX, context)?;
                         seconds.to_i128().map(|seconds| Duration::from_secs(seconds as u64))
                     }
-                    Some(value) if is_same(&self.variable(&name)?, value) => None,
-                    Some(value) => return Err(needs_version_6(&name, value)),
                 };
             }
             _ => {
@@ -365,13 +357,6 @@ impl Session {
         self.use_sql_mode(
             value.map_or(Ok(SqlMode::default()), |value| SqlMode::parse(&value.text(), dropped))?,
         );
-        if !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY) && !self.is_grouping_lenient() {
-            warn(
-                context,
-                codes::NOT_SUPPORTED,
-                "ONLY_FULL_GROUP_BY stays in effect before cluster version 7".into(),
-            );
-        }
         Ok(())
     }
 }
@@ -400,10 +385,6 @@ fn long_query_time(value: &Datum) -> Result<Duration, SqlError> {
     let seconds = value.text().parse::<f64>().ok().filter(|seconds| seconds.is_finite());
     let seconds = seconds.ok_or_else(|| wrong_type("long_query_time"))?;
     Ok(Duration::from_micros((seconds.clamp(0.0, YEAR as f64) * 1e6).round() as u64))
-}
-
-fn needs_version_6(name: &str, value: &Datum) -> SqlError {
-    SqlError::new(codes::NOT_SUPPORTED, format!("{name} = '{}' requires cluster version 6", value.text()))
 }
 
 pub(super) fn warn(context: &Context<'_>, code: Code, text: String) {

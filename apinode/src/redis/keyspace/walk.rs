@@ -17,7 +17,6 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     placement::KeyHash,
     schema::Schema,
     time::ClusterTime,
@@ -137,10 +136,7 @@ fn query(heads: &Heads<'_>, source: QuerySource, columns: &[u16], limit: u32) ->
     let program =
         Program { columns, filter: vec![], key_filters: vec![], joins: vec![], output, strict: false };
     let mut encoded = Vec::new();
-    match heads.cluster.version() >= ClusterVersion::V14 {
-        true => program.encode_with_time(heads.now, &mut encoded),
-        false => program.encode(&mut encoded),
-    }
+    program.encode_with_time(heads.now, &mut encoded);
     Query { schema: heads.schema.clone(), source, program: encoded, limit }
 }
 

@@ -3,7 +3,7 @@
 use twofold_redis::{
     fault::{Fault, Result},
     resp::Output,
-    spec::{self, Args, Command},
+    spec::{Args, Command},
     stream_read::StreamRead,
 };
 
@@ -38,7 +38,7 @@ fn subcommands(name: &str) -> &'static [Subcommand] {
 /// The single-key command with the same effect and reply, if there is one.
 #[inline]
 pub(in crate::redis) fn equivalent<'a>(command: &Command<'a>) -> Option<Command<'a>> {
-    if command.spec.handler.is_some() || !command.spec.has(spec::SINCE_V19) {
+    if command.spec.handler.is_some() {
         return None;
     }
     let args = &command.args[..];

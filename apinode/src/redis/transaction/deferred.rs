@@ -4,7 +4,7 @@
 //! fails, and the transaction runs again without assumptions.
 
 use twofold_cluster_client::request::{End, Operations, Results};
-use twofold_proto::{format::ClusterVersion, operation::LockMode};
+use twofold_proto::operation::LockMode;
 use twofold_redis::{
     operation::{Assumed, Options, Outcome, Program, Task, put_command},
     resp::Protocol,
@@ -29,7 +29,6 @@ impl Transaction<'_> {
         let bytes = place.map_or(0, |place| self.deferred[place].1.len())
             + command.args.iter().map(|argument| argument.len()).sum::<usize>();
         let can_defer = self.may_assume
-            && self.engine.cluster().version() >= ClusterVersion::V20
             && locked.is_exclusive
             && self.is_remote(name)
             && locked.partial.as_ref().is_none_or(|partial| !partial.is_changed)

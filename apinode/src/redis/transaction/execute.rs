@@ -77,10 +77,7 @@ impl Transaction<'_> {
                 if divisible > 0 {
                     self.run_batch(db, &Batch::new(self.engine, &commands[..divisible]), out).await?;
                 } else {
-                    let result = match self
-                        .engine
-                        .check_version(first)
-                        .and_then(|()| is_divisible(first))
+                    let result = match is_divisible(first)
                         .and_then(|_| first.keys().into_iter().try_for_each(layout::check_key))
                     {
                         Ok(()) => Box::pin(multikey::run(self, db, first, out)).await,
@@ -107,10 +104,8 @@ impl Transaction<'_> {
     #[inline]
     pub fn try_execute(&mut self, db: u8, command: &Command<'_>, out: &mut Output) -> Result<bool, Stop> {
         // A batch chooses the format of DUMP.
-        let found = (command.is_single_key()
-            && command.spec.name != "dump"
-            && self.engine.check_version(command).is_ok())
-        .then(|| self.find(db, command.args[1]));
+        let found =
+            (command.is_single_key() && command.spec.name != "dump").then(|| self.find(db, command.args[1]));
         match found.flatten().filter(|(_, locked)| locked.is_exclusive || !command.spec.writes()) {
             Some((name, _)) => self.run_here(&name.clone(), command, out),
             None => Ok(false),

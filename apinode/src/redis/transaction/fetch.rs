@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use twofold_cluster_client::request::Operations;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     operation::LockMode,
     wire::Reader,
 };
@@ -61,7 +60,7 @@ impl Transaction<'_> {
 
     async fn lock_and_fetch(&mut self, keys: &[(Name, bool)]) -> Result<(), Stop> {
         let (mut operations, fetches_ends) =
-            (Operations::default(), keys.len() <= PAGED_KEYS_MAX && self.uses_partial_values());
+            (Operations::default(), keys.len() <= PAGED_KEYS_MAX && self.may_write_pages);
         for (name, is_exclusive) in keys {
             self.database(name.db).await?;
             let lock = if *is_exclusive { LockMode::Exclusive } else { LockMode::Shared };
@@ -92,10 +91,6 @@ impl Transaction<'_> {
         self.has_misjudged = true;
         Error::new(ErrorCode::Deadlock, "a key or an element that a script was expected to create exists")
             .into()
-    }
-
-    pub(super) fn uses_partial_values(&self) -> bool {
-        self.may_write_pages && self.engine.cluster().version() >= ClusterVersion::V19
     }
 
     pub(super) fn encode_fetch(

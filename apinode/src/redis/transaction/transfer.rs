@@ -295,7 +295,7 @@ impl Transaction<'_> {
             _ => (Value::empty(self.now), None),
         };
         value.reseed(self.engine.random());
-        value.set_version(self.engine.cluster().version());
+
         (value, head.filter(|head| head.generation != 0))
     }
 

@@ -7,7 +7,6 @@
 use twofold_proto::{
     catalog::Definitions,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     links::LinkId,
     message::{CatalogChange, CatalogConf, CatalogReq, Kind},
     time::{Duration, Time},
@@ -147,9 +146,7 @@ impl Client {
                 change.stage = Stage::Waiting(self.now + RETRY_EVERY);
                 return self.prefer_another(conf.request, link);
             }
-            Err(error)
-                if error.code == ErrorCode::OutcomePending && self.cluster_version >= ClusterVersion::V8 =>
-            {
+            Err(error) if error.code == ErrorCode::OutcomePending => {
                 (change.lost, change.is_barrier, change.stage) =
                     (true, true, Stage::Waiting(self.now + RETRY_EVERY));
                 return;
@@ -192,7 +189,7 @@ impl Client {
     pub(super) fn changes_lost(&mut self, link: LinkId) {
         for change in self.changes.values_mut() {
             if change.stage == Stage::Sent(link) {
-                (change.lost, change.is_barrier) = (true, self.cluster_version >= ClusterVersion::V8);
+                (change.lost, change.is_barrier) = (true, true);
                 change.stage = Stage::Waiting(self.now);
             }
         }
@@ -240,7 +237,7 @@ impl Client {
         let is_down = |link: &LinkId| self.links.get(*link).is_some_and(|link| !link.is_connected());
         let has_other =
             || self.peers.iter().any(|(link, peer)| matches!(peer, Peer::Management) && !is_down(link));
-        if !self.changes.is_empty() && self.cluster_version >= ClusterVersion::V8 && has_other() {
+        if !self.changes.is_empty() && has_other() {
             for link in unanswered.filter(is_down).collect::<Vec<_>>() {
                 self.replace_management_link(link);
             }

@@ -2,7 +2,6 @@
 //! `docs/internals/membership.md`.
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::Incarnation,
     message::Kind,
     time::{Duration, Time},
@@ -56,9 +55,6 @@ impl Client {
             return;
         }
         self.heartbeats.due = self.now + INTERVAL;
-        if self.cluster_version < ClusterVersion::V24 {
-            return;
-        }
         for (&id, _) in self.peers.iter().filter(|(_, peer)| matches!(peer, Peer::Worker { .. })) {
             if let Some(link) = self.links.get_mut(id).filter(|link| link.is_connected()) {
                 link.send_control(Kind::HeartbeatReq, &self.heartbeats.sessions);

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Endpoint, NodeId},
     links::LinkId,
     message::{InspectConf, InspectReq, Kind, Report, Subject},
@@ -75,9 +74,7 @@ impl Client {
                 format!("{INSPECTIONS_MAX} cluster status requests are already in flight on this client");
             return self.answer_error(token, Error::new(ErrorCode::Overloaded, text));
         }
-        // An older worker would close the connection, and has no disk tables.
-        let subject = subject
-            .filter(|&subject| subject != Subject::DiskTables || self.cluster_version >= ClusterVersion::V13);
+
         let request = self.inspections.next;
         self.inspections.next = request.wrapping_add(1);
         let (mut management, mut asked) = (BTreeSet::<NodeId>::new(), BTreeMap::new());

@@ -551,29 +551,6 @@ impl Client {
         Terms { policy: self.policy.with(options.durability), ..self.terms(options.deadline, within) }
     }
 
-    /// Whether the cluster has this version. Fails temporarily while that is unknown.
-    fn has_version(&self, version: ClusterVersion) -> Result<bool, Error> {
-        self.partitions()?;
-        // A metadata store that is new, or about to be rebuilt, gets its version with its first view.
-        if self.cluster_version < version && !self.is_ready() {
-            let text = "the cluster version has not been received from a management node yet";
-            return Err(Error::new(ErrorCode::NotServing, text));
-        }
-        Ok(self.cluster_version >= version)
-    }
-
-    /// Checks that the cluster is known, and has the version that `feature`, a plural noun, needs.
-    fn require(&self, version: ClusterVersion, feature: &str) -> Result<(), Error> {
-        if self.has_version(version)? {
-            return Ok(());
-        }
-        let text = format!(
-            "{feature} require cluster version {version}, not {}; run `twofold upgrade finalize`",
-            self.cluster_version
-        );
-        Err(Error::new(ErrorCode::NotSupported, text))
-    }
-
     fn resolve(&self, scope: Scope, request: &Request) -> Result<Within, Error> {
         use Request::{Independent, Primaries, QueryStep, RangeStep, ScanStep, Statement, Transaction};
         match (scope, request) {
@@ -647,9 +624,6 @@ impl Client {
                 self.submit_transaction(token, operations, isolation, &options, within);
             }
             Request::BlindTransaction(operations, durability) => {
-                if let Err(error) = self.require(ClusterVersion::V20, "blind transactions") {
-                    return self.answer_error(token, error);
-                }
                 let options = Options { durability, ..Options::default() };
                 self.submit_transaction(token, operations, Default::default(), &options, Within::Blind);
             }

@@ -9,7 +9,6 @@ use twofold_proto::{
     collation::bytes_prefix,
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
@@ -596,12 +595,8 @@ impl Client {
                 format!("a program of {} bytes exceeds the limit of {OPERATION_BODY_MAX}", program.len());
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
-        match message::changes_through(program) {
-            Some(_) => self.require(ClusterVersion::V8, "scans for changed keys")?,
-            None if LockingProgram::parse(program).is_some() => {
-                self.require(ClusterVersion::V14, "locking scans")?
-            }
-            None => drop(BodyRef::parse(OperationKind::Read, program)?),
+        if message::changes_through(program).is_none() && LockingProgram::parse(program).is_none() {
+            BodyRef::parse(OperationKind::Read, program)?;
         }
         Ok(())
     }

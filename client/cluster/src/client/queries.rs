@@ -2,7 +2,6 @@
 //! worker, it is answered with the current primaries, and [`crate::query::Streams`] splits it.
 
 use twofold_proto::{
-    format::ClusterVersion,
     links::LinkId,
     message::{QueryConf, QueryRef, QueryTarget, TransactionState},
     partition_set::PartitionSet,
@@ -23,8 +22,8 @@ pub(super) fn has_one_primary(step: &[u8], primaries: &[PartitionSet]) -> bool {
 
 impl Client {
     pub(super) fn submit_primaries(&mut self, token: u64, within: Within) {
-        match self.require(ClusterVersion::V5, "query scans") {
-            Ok(()) => self.answer(token, Answer::Primaries(self.routes_within(within).partitions.clone())),
+        match self.partitions() {
+            Ok(_) => self.answer(token, Answer::Primaries(self.routes_within(within).partitions.clone())),
             Err(error) => self.answer_error(token, error),
         }
     }
@@ -33,9 +32,9 @@ impl Client {
         let QueryStep { target, partition, body } = step;
         self.fans_out = true;
         let (work, terms) = (Work::Query(target), self.terms(None, within));
-        let opened = self.require(ClusterVersion::V5, "query scans").and_then(|()| {
-            self.open_call(work, Owner::Request(token), terms, partition, |call| *call = body)
-        });
+        let opened = self
+            .partitions()
+            .and_then(|_| self.open_call(work, Owner::Request(token), terms, partition, |call| *call = body));
         match opened {
             Ok(slot) => self.launch(slot),
             Err(error) => self.answer_error(token, error),

@@ -5,7 +5,6 @@ use twofold_proto::{
     catalog::{Definitions, Purpose},
     catalog_delta::{CatalogDelta, TableEntry},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Epoch, TableId, TableSet},
     message::{CatalogChange, Outcome, Status},
     operation::OperationRef,
@@ -92,9 +91,7 @@ pub(super) fn may_rely_on_counter(call: &Call, catalog: &Definitions) -> bool {
 impl Client {
     /// Whether a change has to wait for the disks. The leader refuses all such changes of a restricted client.
     pub(super) fn must_settle(&self, change: &CatalogChange) -> bool {
-        self.grant.is_none()
-            && self.has_version(ClusterVersion::V6) != Ok(false)
-            && is_destructive(change, &self.catalog)
+        self.grant.is_none() && is_destructive(change, &self.catalog)
     }
 
     /// Makes a change once every commit that any client has had acknowledged is on disk.
@@ -122,7 +119,7 @@ fn not_made(reason: &str) -> Error {
 
 /// Waits until all commits that were acknowledged so far are on disk. Fails unless the cluster is still in system restart `restart`.
 async fn settle(port: &Port, restart: u16, deadline: Time) -> Result<(), String> {
-    let Some(epoch) = acknowledged_epoch(port, deadline).await? else { return Ok(()) };
+    let epoch = acknowledged_epoch(port, deadline).await?;
     let latest = port.with(|client| client.view.restart).await;
     check_restart(restart, latest).map_err(|error| error.text)?;
     // Nothing has been committed since the state that the cluster loaded from its disks.
@@ -136,12 +133,9 @@ async fn settle(port: &Port, restart: u16, deadline: Time) -> Result<(), String>
     }
 }
 
-/// An epoch that includes every acknowledged commit: that of a snapshot. `None` if the cluster is too old for snapshots.
-async fn acknowledged_epoch(port: &Port, deadline: Time) -> Result<Option<Epoch>, String> {
+/// An epoch that includes every acknowledged commit: that of a snapshot.
+async fn acknowledged_epoch(port: &Port, deadline: Time) -> Result<Epoch, String> {
     loop {
-        if port.with(|client| client.has_version(ClusterVersion::V6)).await == Ok(false) {
-            return Ok(None);
-        }
         let handle = port.id;
         let open = Request::OpenSnapshot { handle, tables: TableSet::EMPTY, is_exact: false };
         let answer = port.request(open, Within::Nothing).await;
@@ -150,7 +144,7 @@ async fn acknowledged_epoch(port: &Port, deadline: Time) -> Result<Option<Epoch>
             client.now + RETRY_EVERY >= deadline
         });
         match (answer, is_late.await) {
-            (Answer::Snapshot(epoch), _) => return Ok(Some(epoch)),
+            (Answer::Snapshot(epoch), _) => return Ok(epoch),
             (Answer::Failed(failure), true) => return Err(failure.error.text),
             (Answer::Failed(_), false) => port.sleep(RETRY_EVERY).await,
             (other, _) => unreachable!("a snapshot was answered with {other:?}"),

@@ -9,7 +9,6 @@ use std::{
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Epoch, PartitionId, TableSet, ViewNumber},
     links::LinkId,
     message::{Kind, Optimistic, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
@@ -165,7 +164,7 @@ impl Client {
         };
         let epoch = Epoch(self.routes.used.iter().map(epoch_of).min()?.0.checked_sub(1)?);
         let (time, view, catalog) = (self.clock.read(self.now)?, self.view.number, self.catalog.version);
-        (self.cluster_version >= ClusterVersion::V15).then_some(Optimistic { epoch, time, view, catalog })
+        Some(Optimistic { epoch, time, view, catalog })
     }
 
     pub(super) fn submit_snapshot(
@@ -174,7 +173,7 @@ impl Client {
         (handle, tables, is_exact): (u64, TableSet, bool),
         optimistic: Option<Optimistic>,
     ) {
-        if let Err(error) = self.require(ClusterVersion::V6, "snapshots") {
+        if let Err(error) = self.partitions() {
             return self.answer_error(token, error);
         }
         let snapshots = &mut self.snapshots;
@@ -296,9 +295,6 @@ impl Client {
 
     /// Keeps a worker with an older catalog from letting an open snapshot read a table that was published after the pin.
     pub(super) fn announce_catalog(&mut self) {
-        if self.cluster_version < ClusterVersion::V10 {
-            return;
-        }
         let pinned: BTreeSet<_> =
             self.snapshots.by_number.values().flat_map(|snapshot| &snapshot.links).collect();
         for &link in pinned {

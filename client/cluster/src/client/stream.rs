@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Endpoint, WorkerId},
     links::LinkId,
     message::{Kind, StreamReply, StreamRequest, control_with_tail},
@@ -50,7 +49,7 @@ impl Client {
     }
 
     fn send_stream(&mut self, token: u64, request: &StreamRequest) -> Result<(), Error> {
-        self.require(ClusterVersion::V10, "change streams")?;
+        self.partitions()?;
         if self.streams.sent.len() >= IN_FLIGHT_MAX {
             let text = format!("{IN_FLIGHT_MAX} change stream requests are already in flight");
             return Err(Error::new(ErrorCode::Overloaded, text));
@@ -117,16 +116,17 @@ impl Client {
 
     pub(super) fn submit_schema(&mut self, token: u64) {
         let feature = "backup, replication or a change stream";
-        match self.has_version(ClusterVersion::V10) {
+        match self.partitions() {
             // A backup must not mistake the visible tables for all.
             _ if let Some(grant) = &self.grant => {
                 self.answer_error(token, grant.denial(format_args!("use {feature}")))
             }
             Err(error) => self.answer_error(token, error),
-            Ok(false) => {
-                self.answer_error(token, self.cluster_version.unsupported(feature, ClusterVersion::V10));
-            }
-            Ok(true) => self.answer(token, Answer::Schema(self.catalog().clone())),
+            Ok(_) if !self.is_ready() => self.answer_error(
+                token,
+                Error::new(ErrorCode::NotServing, "the cluster has no membership view yet"),
+            ),
+            Ok(_) => self.answer(token, Answer::Schema(self.catalog().clone())),
         }
     }
 }

@@ -194,13 +194,6 @@ impl Client {
     }
 
     pub(super) fn lock_options(&self, locking: Locking) -> Result<LockOptions, Error> {
-        let skips_foreign_keys = locking.skips_foreign_keys && self.cluster_version >= ClusterVersion::V8;
-        if (Locking { skips_foreign_keys, ..locking }) != Locking::default() {
-            self.require(ClusterVersion::V6, "lock options")?;
-        }
-        if locking.is_verbatim {
-            self.require(ClusterVersion::V10, "verbatim writes")?;
-        }
         let number = |handle| {
             let lost = || Error::new(ErrorCode::TransactionFailed, "the session's table locks were lost");
             self.transaction_number(handle).ok_or_else(lost)
@@ -211,8 +204,8 @@ impl Client {
                 .timeout
                 .map_or(0, |timeout| timeout.as_millis().clamp(1, u32::MAX.into()) as u32),
             table_locks: locking.table_locks.map_or(Ok(0), number)?,
-            skips_foreign_keys,
-            applies_sql_rules: locking.applies_sql_rules && self.cluster_version >= ClusterVersion::V8,
+            skips_foreign_keys: locking.skips_foreign_keys,
+            applies_sql_rules: locking.applies_sql_rules,
             is_verbatim: locking.is_verbatim,
             skips_triggers: locking.skips_triggers && self.cluster_version >= ClusterVersion::V25,
         })
@@ -221,7 +214,7 @@ impl Client {
     /// How old a transaction is that begins now, or goes back to an earlier attempt. That is the user's word: it may not
     /// be older than any honest one, else it wins for ever, nor younger than the others.
     fn age(&self, earlier: Option<u64>) -> u64 {
-        if earlier == Some(Begin::YIELDING) && self.cluster_version >= ClusterVersion::V6 {
+        if earlier == Some(Begin::YIELDING) {
             return Begin::YIELDING;
         }
         let now = self.timestamp();

@@ -42,7 +42,7 @@ fn a_huge_range_of_checkpoint_parts_is_reported_as_missing_files() {
         .files
         .carry_out(&Request::Replace(
             MANIFEST.into(),
-            manifest.encode_for(twofold_proto::format::ClusterVersion::V3),
+            manifest.encode_for(twofold_proto::format::ClusterVersion::FIRST),
         ))
         .unwrap();
     let word = tested.start(2);
@@ -58,7 +58,7 @@ fn new_redo_is_never_written_before_the_start_in_the_manifest() {
         .files
         .carry_out(&Request::Replace(
             MANIFEST.into(),
-            manifest.encode_for(twofold_proto::format::ClusterVersion::V3),
+            manifest.encode_for(twofold_proto::format::ClusterVersion::FIRST),
         ))
         .unwrap();
     tested.start(2);

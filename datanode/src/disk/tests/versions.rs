@@ -20,10 +20,10 @@ fn a_migration_survives_power_loss_at_any_point() {
     let mut outcomes = Vec::new();
     for seed in 0..40 {
         let mut tested = written(seed);
-        assert_eq!(manifest(&mut tested).1, ClusterVersion::V3);
+        assert_eq!(manifest(&mut tested).1, ClusterVersion::V24);
         tested.change();
         tested.end_epoch();
-        tested.tell(ToDisk::Upgrade(ClusterVersion::V4));
+        tested.tell(ToDisk::Upgrade(ClusterVersion::V25));
         for _ in 0..seed % 5 {
             tested.io();
         }
@@ -34,7 +34,7 @@ fn a_migration_survives_power_loss_at_any_point() {
         assert_eq!(manifest(&mut tested).1, version, "a restart must not change the version");
         outcomes.push(version);
     }
-    assert!(outcomes.contains(&ClusterVersion::V3) && outcomes.contains(&ClusterVersion::V4));
+    assert!(outcomes.contains(&ClusterVersion::V24) && outcomes.contains(&ClusterVersion::V25));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn catalog_changes_are_appended_and_survive_power_loss_at_any_point() {
     let mut lost = BTreeSet::new();
     for seed in 0..48 {
         let mut tested = written(seed % 4);
-        tested.tell(ToDisk::Upgrade(ClusterVersion::V15));
+
         tested.io_all();
         // The log has room for 32 records, so later seeds cross the start of a second one.
         for version in 1..=seed {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::{PartitionId, TransactionId},
     links::LinkId,
     message::{Coordinator, DecideReq, Kind, OutcomeReq, PrepareReq},
@@ -274,7 +273,7 @@ impl Context {
     /// Keeps clients from timing out behind a commit that takes seconds.
     pub fn announce_busy(&mut self, is_applying: bool) {
         let is_committing = is_applying || !self.pacing.is_idle();
-        if !is_committing || self.version < ClusterVersion::V6 {
+        if !is_committing {
             self.pacing.busy_since = None;
         } else if self.now.since(*self.pacing.busy_since.get_or_insert(self.now)) >= BUSY_EVERY {
             self.pacing.busy_since = Some(self.now);

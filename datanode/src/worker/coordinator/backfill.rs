@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     evaluate::CurrentRow,
-    format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
     links::LinkId,
     message::{IndependentWrite, Outcome},
@@ -299,7 +298,7 @@ impl CoordinatorState {
             entering.done = None;
             return;
         }
-        if entering.done.is_none() && cx.version >= ClusterVersion::V23 {
+        if entering.done.is_none() {
             cx.tell_node(Word::Expedite(cx.epoch));
         }
         let done = *entering.done.get_or_insert(cx.epoch);

@@ -2,7 +2,6 @@
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    format::ClusterVersion,
     ids::{Endpoint, PartitionId, TransactionId},
     message::{BEGIN, BLIND, COMMIT, ExecuteReq, Kind, PREPARE, TENTATIVE, TransactionReq, put_control},
     operation::OperationRef,
@@ -48,7 +47,6 @@ impl CoordinatorState {
         let coordinated = self.coordinated.get_mut(&id).expect("it has a request");
         if request.flags != BEGIN | COMMIT | BLIND
             || request.operations == 0
-            || cx.version < ClusterVersion::V20
             || !coordinated.workers.is_empty()
         {
             return Ok(false);

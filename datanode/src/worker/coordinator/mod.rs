@@ -266,8 +266,7 @@ pub(super) struct CoordinatorState {
     failed: BTreeMap<TransactionId, (Time, Error)>,
     /// Large commits that all replicas have logged, until every worker has reached their reserved epochs.
     logged: Vec<TransactionId>,
-    /// Whether all workers can yield locks, so that statements can take theirs in [order](rounds).
-    orders_locks: bool,
+
     entering: Entering,
     routines: RoutineCache,
 }
@@ -284,10 +283,6 @@ impl CoordinatorState {
 
     pub fn contains(&self, id: TransactionId) -> bool {
         self.coordinated.contains_key(&id)
-    }
-
-    pub fn order_locks(&mut self) {
-        self.orders_locks = true;
     }
 
     pub fn entering(&self) -> &Entering {

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 
 use twofold_proto::{
     error::Error,
-    format::ClusterVersion,
     ids::{TableId, TransactionId},
     message::{ExecuteRef, Kind, WhenLocked},
     operation::{OperationKind, OperationRef},
@@ -132,11 +131,8 @@ impl CoordinatorState {
             false => (0, Vec::new()),
         };
         // A worker that fails does not report the operations that it has added, so a failure must end the transaction.
-        let may_delegate = statement.begins
-            && statement.commit
-            && statement.options.when_locked == WhenLocked::Wait
-            && self.orders_locks
-            && cx.version >= ClusterVersion::V23;
+        let may_delegate =
+            statement.begins && statement.commit && statement.options.when_locked == WhenLocked::Wait;
         let work = entries.foreign_keys.as_mut().expect("it was just seen");
         let round =
             work.next_round(&cx.tables, cx.membership.spread(), entries.binding, may_delegate, removals);

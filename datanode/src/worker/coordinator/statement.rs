@@ -2,7 +2,6 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Endpoint, PartitionId, TransactionId},
     limits::TRANSACTION_BYTES_MAX,
     message::{
@@ -145,12 +144,7 @@ impl CoordinatorState {
         }
         let is_delegated = matches!(selection, Selection::From(_))
             && statement.entries.foreign_key_round().is_some_and(|work| work.is_delegated());
-        let is_tentative = (locks_at_several || is_delegated)
-            && match options.when_locked {
-                WhenLocked::Wait => self.orders_locks,
-                WhenLocked::Fail => cx.version >= ClusterVersion::V14,
-                WhenLocked::Skip => false,
-            };
+        let is_tentative = (locks_at_several || is_delegated) && options.when_locked != WhenLocked::Skip;
         if is_tentative || next.is_some() {
             let (operations, workers) = (operations.to_vec(), parts.workers().collect());
             statement.round = Some(Box::new(Round { operations, count, workers, next, ..Round::default() }));

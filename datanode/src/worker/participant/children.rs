@@ -48,7 +48,7 @@ const IMAGES_EXAMINED_MAX: u32 = 8192;
 const WRITTEN_LOCKS_MAX: usize = 256;
 
 /// A search at the primary of `partition` that visits at most `limit` rows. It is a LockRange whose key is that limit, followed by
-/// `write`: nothing, or from cluster version 23 an encoded operation without a key.
+/// `write`: nothing, or an encoded operation without a key.
 pub(in crate::worker) fn search(
     child: &Schema,
     index: IndexId,
@@ -242,7 +242,6 @@ impl Worker {
         if found.next.is_some()
             || locks + found.keys.len() > WRITTEN_LOCKS_MAX
             || !local.statement.as_ref().expect("it runs").tentative
-            || !self.participant.locks.is_in_arrival_order()
             || self.cx.store.is_disk_table(schema.id)
         {
             return Ok(false);

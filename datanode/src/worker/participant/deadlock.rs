@@ -42,10 +42,8 @@ impl ParticipantState {
             return;
         }
         self.lock_waits.probes.push_back((cx.now + PROBE_EVERY, slot, waiting.number));
-        if self.locks.is_in_arrival_order() {
-            let number = cx.ticket();
-            self.follow(cx, number, &mut Vec::new(), slot);
-        }
+        let number = cx.ticket();
+        self.follow(cx, number, &mut Vec::new(), slot);
     }
 
     pub fn repeat_deadlock_searches(&mut self, cx: &mut Context) {

@@ -98,8 +98,8 @@ impl ParticipantState {
             let mut locks = Vec::new();
             for (index, (table, tag, key)) in keys.iter().enumerate() {
                 let key = LockKey { table: *table, partition, tag: *tag, key };
-                let age = (0, header.transaction);
-                locks.push(self.locks.hold_prepared(&key, local, age, index as u32));
+
+                locks.push(self.locks.hold_prepared(&key, local, index as u32));
             }
             write_sets.set_local(slot, local);
             cx.pacing.charge(PARTITION_WORK + 2 * LOCK_WORK * locks.len() as u64);

@@ -20,19 +20,14 @@ impl ParticipantState {
         &mut self,
         cx: &mut Context,
         write_sets: &mut WriteSets,
-        (slot, id): (u32, TransactionId),
+        slot: u32,
         key: &LockKey<'_>,
     ) -> Option<LockId> {
-        let lock = match self.locks.acquire(key, slot, Mode::Exclusive, (u64::MAX, id)) {
+        let lock = match self.locks.acquire(key, slot, Mode::Exclusive) {
             Acquired::Granted(lock) => lock,
             Acquired::Waits(lock) => {
                 // Somebody else is at it.
                 self.locks.cancel(lock, slot, &mut self.woken);
-                self.end_local(cx, write_sets, slot);
-                return None;
-            }
-            // Ages are the clients' word: one may be as young. It goes first.
-            Acquired::Wound(_) => {
                 self.end_local(cx, write_sets, slot);
                 return None;
             }

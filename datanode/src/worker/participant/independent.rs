@@ -145,7 +145,7 @@ impl ParticipantState {
     ) -> u32 {
         // A prepared transaction's age is never used.
         let slot = self.begin_local(cx, id, 0, origin);
-        let lock = self.locks.hold_prepared(key, slot, (0, id), 0);
+        let lock = self.locks.hold_prepared(key, slot, 0);
         let local = self.locals.get_mut(slot).expect("just begun");
         (local.prepared, local.writes) = (true, 1);
         local.bytes += LOCKED_KEY_BYTES + bytes as usize;

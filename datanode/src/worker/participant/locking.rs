@@ -1,7 +1,7 @@
 //! Takes key locks, and takes them away.
 
 use twofold_proto::{
-    error::{Error, ErrorCode},
+    error::Error,
     ids::PartitionId,
     message::{Kind, WhenLocked, WoundOrd},
     operation::{LockMode, OperationRef},
@@ -33,8 +33,7 @@ impl Worker {
         {
             return Err(error);
         }
-        let (age, is_tentative) =
-            (local.age(), local.statement.as_ref().is_some_and(|statement| statement.tentative));
+        let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         let mut held = None;
         if is_tentative || local.options().when_locked != WhenLocked::Wait {
             let is_free;
@@ -44,47 +43,26 @@ impl Worker {
                 return Ok(Err(Progress::Conflict(None)));
             }
         }
-        loop {
-            match self.participant.locks.acquire(key, slot, mode, age) {
-                Acquired::Granted(lock) => {
-                    let local = self.participant.locals.get_mut(slot).expect("it runs");
-                    local.hold(slot, lock, &mut self.participant.locks);
-                    if is_tentative {
-                        local.record_step(index, key.partition, Taken::Key(lock, held));
-                    }
-                    return Ok(Ok(lock));
+        match self.participant.locks.acquire(key, slot, mode) {
+            Acquired::Granted(lock) => {
+                let local = self.participant.locals.get_mut(slot).expect("it runs");
+                local.hold(slot, lock, &mut self.participant.locks);
+                if is_tentative {
+                    local.record_step(index, key.partition, Taken::Key(lock, held));
                 }
-                Acquired::Waits(lock) => {
-                    // The key's holder may be waiting behind this write for a range.
-                    self.participant.unbar(slot);
-                    self.participant.wake(&mut self.cx);
-                    return Ok(Err(Progress::Waits(Wait::Lock(lock))));
-                }
-                Acquired::Wound(_) if self.participant.finish_releases(&mut self.cx, key.partition) => {}
-                Acquired::Wound(younger) => {
-                    let what = format!("the lock on {}", self.cx.row_text(key));
-                    self.participant.wound(&mut self.cx, &mut self.write_sets, younger, key.partition, &what);
-                }
+                Ok(Ok(lock))
+            }
+            Acquired::Waits(lock) => {
+                // The key's holder may be waiting behind this write for a range.
+                self.participant.unbar(slot);
+                self.participant.wake(&mut self.cx);
+                Ok(Err(Progress::Waits(Wait::Lock(lock))))
             }
         }
     }
 }
 
 impl ParticipantState {
-    /// Takes all its locks from a younger transaction, for good: an older one needs `what`, which goes with this partition.
-    pub(super) fn wound(
-        &mut self,
-        cx: &mut Context,
-        write_sets: &mut WriteSets,
-        slot: u32,
-        partition: PartitionId,
-        what: &str,
-    ) {
-        cx.counters.wounds += 1;
-        let text = format!("an older transaction needs {what}");
-        self.take_locks(cx, write_sets, slot, partition, Error::new(ErrorCode::Deadlock, text));
-    }
-
     /// Takes all its locks from a transaction that is not prepared in this partition, for good.
     pub fn take_locks(
         &mut self,

@@ -133,11 +133,6 @@ impl ParticipantState {
         !self.releasing.is_empty()
     }
 
-    /// Replaces wound-wait by queues and deadlock detection.
-    pub fn grant_in_arrival_order(&mut self) {
-        self.locks.grant_in_arrival_order();
-    }
-
     /// Has a `Task::Observer` with this ticket queued when an exclusive lock is released.
     pub fn observe_lock(&mut self, lock: LockId, ticket: u64) {
         self.locks.observe(lock, ticket);

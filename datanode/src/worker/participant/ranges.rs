@@ -95,9 +95,7 @@ impl Worker {
             return Ok(self.participant.plain_result(slot, index, ResultCode::Ok));
         }
         let rows = Rows { partition: (!wanted.everywhere).then_some(partition), of_index: wanted.of_index };
-        let for_update = operation.lock == LockMode::Exclusive
-            && self.participant.locks.is_in_arrival_order()
-            && options.table_locks == 0;
+        let for_update = operation.lock == LockMode::Exclusive && options.table_locks == 0;
         #[cfg(feature = "mutations")]
         let for_update = for_update && !self.cx.mutated(crate::mutation::Mutation::ShareRanges);
         let (id, had) =
@@ -123,9 +121,6 @@ impl Worker {
         // InnoDB's gap locks do not queue behind an insert that waits.
         let passes_inserts = binding.is_some_and(|binding| binding.waits_to_read);
         blockers.extend(self.writers_among(slot, schema, id, passes_inserts));
-        if !self.participant.locks.is_in_arrival_order() {
-            self.participant.wound_writers(&mut self.cx, &mut self.write_sets, slot, schema, &mut blockers);
-        }
         if blockers.is_empty() {
             self.participant.ranges.grant(id);
             if is_tentative {
@@ -185,7 +180,7 @@ impl Worker {
             comes.is_some_and(|row| row.map_or(true, |row| rows.have(schema, partition, &row)))
                 || goes.is_some_and(|row| rows.have(schema, partition, &row))
         };
-        let (mut writers, counts_locks) = (Vec::new(), self.participant.locks.is_in_arrival_order());
+        let mut writers = Vec::new();
         let may_have_written = |local: &Local| local.is_independent() || local.tables.contains(&schema.id);
         for (other, local) in
             self.participant.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
@@ -207,15 +202,14 @@ impl Worker {
                 let lock = match write {
                     None if !local.prepared
                         && (is_table_lock
-                            || counts_locks
-                                && examined.get() + here.locks.len() as u32 <= WRITES_EXAMINED_MAX) =>
+                            || examined.get() + here.locks.len() as u32 <= WRITES_EXAMINED_MAX) =>
                     {
                         here.locks.iter().copied().find(is_about_to_write)
                     }
                     write => write.map(|write| write.lock),
                 };
                 writers.extend(lock.map(|lock| Blocker::Lock(lock, other)));
-                // A wound reaches only one partition of a transaction that is prepared in others.
+                // A prepared transaction is decided in each partition separately.
                 if lock.is_some() && !local.prepared {
                     break;
                 }
@@ -292,37 +286,6 @@ impl ParticipantState {
         has_row
     }
 
-    /// Under wound-wait, removes the younger writers from these blockers.
-    fn wound_writers(
-        &mut self,
-        cx: &mut Context,
-        write_sets: &mut WriteSets,
-        slot: u32,
-        schema: &Schema,
-        blockers: &mut Vec<Blocker>,
-    ) {
-        let age = self.locals.get(slot).expect("it runs").age();
-        blockers.retain(|blocker| {
-            let Blocker::Lock(lock, other) = *blocker else { return true };
-            let partition = self.locks.key(lock).partition;
-            // With one of its writes a transaction loses the others, too.
-            let Some(local) = self.locals.get(other).filter(|local| local.is_open(partition)) else {
-                return false;
-            };
-            let is_older = local.age() < age;
-            if !is_older {
-                self.wound(
-                    cx,
-                    write_sets,
-                    other,
-                    partition,
-                    &format!("rows of table `{}` that this transaction has written", schema.name),
-                );
-            }
-            is_older
-        });
-    }
-
     /// Whether a range of this table is locked or requested, or a write still waits for one.
     #[inline]
     pub fn has_range_locks(&self, table: TableId) -> bool {
@@ -346,9 +309,6 @@ impl ParticipantState {
         versions: &[RowRef<'_>],
     ) -> Vec<RangeId> {
         let local = self.locals.get(slot).expect("it runs");
-        if !self.locks.is_in_arrival_order() {
-            return self.ranges.barring(schema, (slot, local.age()), partition, versions);
-        }
         let holder = self.table_lock_holder(local);
         // A requested range that may be waiting for this transaction must not hold it up.
         let may_pass =
@@ -386,34 +346,20 @@ impl ParticipantState {
             }
             return Some(Progress::Conflict(None));
         }
-        let (age, mut blockers) = (local.age(), Vec::new());
-        for &id in barring {
-            // With one range that its owner loses the others may have gone.
-            let Some((owner, partition)) = self.ranges.get(id).map(|lock| (lock.owner, lock.partition))
-            else {
-                continue;
-            };
-            let local = self.locals.get(owner).expect("who holds locks is here");
-            if !self.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition) {
-                let text = format!("rows of table `{}` that this transaction has read", schema.name);
-                self.wound(cx, write_sets, owner, partition, &text);
-            } else {
-                blockers.push(Blocker::Range(id));
-            }
-        }
+        let blockers: Vec<Blocker> = barring
+            .iter()
+            .filter(|&&id| self.ranges.get(id).is_some())
+            .map(|&id| Blocker::Range(id))
+            .collect();
         if blockers.is_empty() {
             return None;
         }
-        if self.locks.is_in_arrival_order() {
-            let LockKey { table, partition, tag, key } = self.locks.key(lock);
-            let (place, key) = (Place { table, partition, tag }, key.to_vec());
-            let row = body.map(|body| (schema.version as u16, body.to_vec()));
-            self.lock_waits
-                .barred
-                .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
-            self.undo_upgrade(cx, slot, lock);
-            self.release_if_new(cx, slot, lock, partition);
-        }
+        let LockKey { table, partition, tag, key } = self.locks.key(lock);
+        let (place, key) = (Place { table, partition, tag }, key.to_vec());
+        let row = body.map(|body| (schema.version as u16, body.to_vec()));
+        self.lock_waits.barred.insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
+        self.undo_upgrade(cx, slot, lock);
+        self.release_if_new(cx, slot, lock, partition);
         Some(Progress::Waits(self.await_end(cx, write_sets, slot, blockers)))
     }
 

@@ -2,7 +2,6 @@
 
 use twofold_proto::{
     catalog::Purpose,
-    format::ClusterVersion,
     ids::PartitionId,
     metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef},
@@ -60,7 +59,7 @@ impl ParticipantState {
         partition: PartitionId,
         write: PendingWrite,
     ) {
-        if cx.version < ClusterVersion::V14 || write.previous.is_some() {
+        if write.previous.is_some() {
             return;
         }
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
@@ -176,11 +175,10 @@ impl ParticipantState {
             _ => return false,
         };
         // A row that can expire may be gone when the operation is evaluated.
-        cx.version >= ClusterVersion::V14
-            && match cx.store.row(key.table, key.partition, key.tag, key.key) {
-                Some(row) => !needs_row && row.expiry().0 == 0,
-                None => needs_row,
-            }
+        match cx.store.row(key.table, key.partition, key.tag, key.key) {
+            Some(row) => !needs_row && row.expiry().0 == 0,
+            None => needs_row,
+        }
     }
 
     /// Whether no transaction can be changing a key. An exclusive lock that the statement has just been granted is downgraded.

@@ -1,8 +1,6 @@
 //! Decides whether a backup replica may answer a committed read. See `docs/internals/transactions.md`.
 
-use twofold_proto::{
-    format::ClusterVersion, ids::PartitionId, operation::OperationRef, placement::Replica, view::MemberState,
-};
+use twofold_proto::{ids::PartitionId, operation::OperationRef, placement::Replica, view::MemberState};
 use twofold_storage::fragment::row_tag;
 
 use crate::worker::Worker;
@@ -15,7 +13,6 @@ impl Worker {
     pub(super) fn can_read_as_backup(&self, operation: &OperationRef<'_>, partition: PartitionId) -> bool {
         let (cx, table) = (&self.cx, operation.table);
         let is_current = cx.tables.with_backup_reads().contains(&table)
-            && cx.version >= ClusterVersion::V17
             && cx.has_lease()
             && self.redo.is_loaded()
             && cx.partitions[partition].primary.is_some_and(|primary| primary != cx.own)

@@ -8,7 +8,6 @@ use std::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
-    format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
     links::LinkId,
     message::{
@@ -156,11 +155,7 @@ impl Snapshots {
                 ErrorCode::NotServing,
                 format!("node {node} is in view {}, not {}", cx.membership.view().number, request.view),
             )
-        } else if cx.membership.state() != Some(MemberState::Up)
-            || !cx.has_lease()
-            || !redo.is_loaded()
-            || cx.version < ClusterVersion::V6
-        {
+        } else if cx.membership.state() != Some(MemberState::Up) || !cx.has_lease() || !redo.is_loaded() {
             (ErrorCode::NotServing, format!("node {node} is not serving"))
         } else if cx.tables.catalog_version() < request.catalog {
             (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
@@ -229,7 +224,7 @@ impl Snapshots {
         if cx.mutated(crate::mutation::Mutation::HideSealedEpochs) {
             return;
         }
-        if cx.version >= ClusterVersion::V6 && cx.epoch > self.node_epoch {
+        if cx.epoch > self.node_epoch {
             self.node_epoch = cx.epoch;
             cx.tell_node(Word::Epoch(cx.epoch));
         }

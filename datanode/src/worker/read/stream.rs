@@ -7,7 +7,6 @@ use twofold_proto::{
     change::{Notes, RowChange, key_note},
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
-    format::ClusterVersion,
     ids::{Epoch, TableId},
     links::LinkId,
     message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
@@ -43,7 +42,7 @@ impl CatalogMarks {
     /// Marks the adopted catalog, before this worker can stamp a write set under it.
     pub fn mark_catalog(&mut self, cx: &mut Context, redo: &mut Redo) {
         let version = cx.tables.catalog_version();
-        if self.own >= version || cx.version < ClusterVersion::V10 || !cx.has_lease() || !redo.is_loaded() {
+        if self.own >= version || !cx.has_lease() || !redo.is_loaded() {
             return;
         }
         if self.highest < version {

@@ -274,7 +274,7 @@ impl Worker {
         let stored = self.cx.store.read(key.table, key.partition, key.tag, key.key);
         let limits = if self.cx.direct.is_active() { DIRECT_LIMITS } else { Limits::WORKER };
         let mut value = Value::absent(now, seed, limits);
-        value.set_version(self.cx.version);
+
         let head = rows
             .pending(key)
             .unwrap_or(stored.map(|row| (row.expiry(), self.cx.store.or_fetched(row).body())));

@@ -171,9 +171,9 @@ impl Worker {
         if self.participant.has_any_range_locks() || self.write_sets.unapplied().has(key.partition) {
             return None;
         }
-        let (slot, id) = self.participant.begin_housekeeping(&mut self.cx, key.partition);
+        let (slot, _) = self.participant.begin_housekeeping(&mut self.cx, key.partition);
         self.batches.promote_key(&mut self.cx, &mut self.participant, &mut self.write_sets, key);
-        let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, (slot, id), key)?;
+        let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, slot, key)?;
         let (mut commands, mut body, hash) = (Vec::new(), Vec::new(), KeyHash::of(key.key));
         Options { origin: Some(0), ..Options::default() }.encode(&mut commands);
         put_command("_hpurge", &[], Protocol::Resp2, &mut commands);

@@ -13,7 +13,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{Epoch, Incarnation, TableId, WorkerId},
     links::LinkId,
     operation::OperationRef,
@@ -110,8 +109,7 @@ impl Redis {
         let named = cx.tables.with_upkeep().map(|plan| &plan.schema);
         let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
         let found = by_name.values().filter_map(|&heads| {
-            let number =
-                cx.tables.plan(heads.id)?.redis_database.filter(|_| cx.version >= ClusterVersion::V12)?;
+            let number = cx.tables.plan(heads.id)?.redis_database?;
             let pages = *by_name.get(&layout::pages_name(number)[..])?;
             layout::check_tables(number, heads, pages).ok()?;
             Some(Database { number, heads: heads.clone(), pages: pages.clone() })

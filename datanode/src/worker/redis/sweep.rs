@@ -216,7 +216,7 @@ impl Worker {
                     self.cx.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body_length());
             }
         }
-        self.eviction.expect_freed(&self.cx, slot, id, bytes as u64);
+        self.eviction.expect_freed(slot, id, bytes as u64);
         self.independent_done(slot);
         self.run_tasks();
     }

@@ -1,7 +1,6 @@
 //! Sends write sets and decisions from the primary to the other replicas.
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::{PartitionId, ViewNumber},
     message::{Coordinator, DecideOrd, Kind, Outcome},
 };
@@ -74,7 +73,6 @@ impl WriteSets {
                 .links
                 .get(link)
                 .is_some_and(|link| (link.peer(), link.incarnation()) == (endpoint, incarnation))
-            && cx.version >= ClusterVersion::V23
             && !self.holds_commits(cx)
             && !cx.commit_order.needs_witnesses(header.stamp, *tables)
     }

@@ -160,7 +160,7 @@ impl Cluster {
     fn restricted(replicas: u8) -> Cluster {
         let mut cluster = Cluster::new(replicas);
         for node in 0..usize::from(replicas) {
-            cluster.tell(node, ToWorker::Version(ClusterVersion::NEWEST));
+            cluster.tell(node, ToWorker::Version(twofold_proto::format::ClusterVersion::NEWEST));
             cluster.tell(node, ToWorker::Catalog(Arc::new(databases())));
             cluster.send(node, Kind::SessionEndOrd, &[]);
             cluster.begin_session(node);

@@ -5,9 +5,8 @@ use twofold_proto::message::{BLIND, TransactionRef, TransactionState};
 use super::*;
 
 /// Two nodes, and a key at each.
-fn cluster_at(version: ClusterVersion) -> (Cluster, Vec<u64>) {
-    let mut cluster = Cluster::new(2);
-    (0..2).for_each(|node| cluster.tell(node, ToWorker::Version(version)));
+fn cluster_with_keys() -> (Cluster, Vec<u64>) {
+    let cluster = Cluster::new(2);
     let keys = keys_at(&cluster, &[0, 1]);
     (cluster, keys)
 }
@@ -41,23 +40,19 @@ fn assert_ends_idle(cluster: &mut Cluster) {
 
 #[test]
 fn it_commits_without_a_round_for_results() {
-    for (version, rounds) in [(ClusterVersion::V19, 1), (ClusterVersion::V20, 0)] {
-        let (mut cluster, keys) = cluster_at(version);
-        send_blind(&mut cluster, 1, &keys);
-        let moved = cluster.settle();
-        for kind in [Kind::ExecuteConf, Kind::PrepareReq] {
-            assert_eq!(moved.iter().filter(|moved| moved.2 == kind).count(), rounds, "{moved:?}");
-        }
-        assert_eq!(cluster.hear(0)[0].0, Kind::TransactionConf);
-        assert_eq!((cluster.balance(keys[0]), cluster.balance(keys[1])), (Some(10), Some(20)));
-        assert_ends_idle(&mut cluster);
-    }
+    let (mut cluster, keys) = cluster_with_keys();
+    send_blind(&mut cluster, 1, &keys);
+    let moved = cluster.settle();
+    assert!(moved.iter().all(|moved| ![Kind::ExecuteConf, Kind::PrepareReq].contains(&moved.2)), "{moved:?}");
+    assert_eq!(cluster.hear(0)[0].0, Kind::TransactionConf);
+    assert_eq!((cluster.balance(keys[0]), cluster.balance(keys[1])), (Some(10), Some(20)));
+    assert_ends_idle(&mut cluster);
 }
 
 #[test]
 fn a_locked_key_at_either_node_aborts_it() {
     for locked in 0..2 {
-        let (mut cluster, keys) = cluster_at(ClusterVersion::V20);
+        let (mut cluster, keys) = cluster_with_keys();
         cluster.transaction(1, request(1, BEGIN), &[write(keys[locked], 1)]);
         cluster.settle();
         send_blind(&mut cluster, 2, &keys);
@@ -69,7 +64,7 @@ fn a_locked_key_at_either_node_aborts_it() {
 
 #[test]
 fn a_participant_in_a_later_view_refuses_it() {
-    let (mut cluster, keys) = cluster_at(ClusterVersion::V20);
+    let (mut cluster, keys) = cluster_with_keys();
     send_blind(&mut cluster, 1, &keys);
     cluster.adopt(View { number: cluster.view.number.next(), ..cluster.view.clone() });
     assert_refused(&mut cluster, &keys, ErrorCode::PrimaryChanged);

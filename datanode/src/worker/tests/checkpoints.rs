@@ -1,6 +1,6 @@
 //! A worker and a disk with simulated files, whose power is cut at every step of a chain of checkpoints.
 
-use twofold_proto::{format::ClusterVersion, random::Random, time::Duration};
+use twofold_proto::{random::Random, time::Duration};
 use twofold_storage::{disk::manifest::Manifest, store::RowContent};
 
 use super::*;
@@ -35,7 +35,6 @@ impl Host {
             flush: Duration::ZERO,
         };
         cluster.for_disk = Some(VecDeque::new());
-        cluster.tell(0, ToWorker::Version(ClusterVersion::V16));
         let (requests, words) = Default::default();
         let mut host = Host { cluster, disk: Disk::new(settings), files, requests, words };
         host.step(disk::Input::Timer);
@@ -47,7 +46,6 @@ impl Host {
         let (view, catalog) = (Arc::new(host.cluster.view.clone()), Arc::new(catalog()));
         host.tell(ToDisk::Restore(complete.map(|limit| Horizon { limit, view: view.clone() })));
         host.settle(|_| ());
-        host.tell(ToDisk::Upgrade(ClusterVersion::V16));
         host.tell(ToDisk::Remember { view, catalog });
         host.settle(|_| ());
         (host, complete.unwrap_or_default())

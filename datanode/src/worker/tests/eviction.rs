@@ -40,7 +40,6 @@ impl Pair {
             (Cluster::with_memory(2, MEMORY), Catalog { version: 2, next_table: 4, ..catalog() });
         catalog.tables.push(cache().table().clone());
         for node in 0..2 {
-            cluster.tell(node, ToWorker::Version(ClusterVersion::V12));
             cluster.tell(node, ToWorker::Catalog(Arc::new(catalog.clone())));
         }
         Pair { cluster, transactions: 0, epoch: 1 }

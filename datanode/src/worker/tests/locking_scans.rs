@@ -1,7 +1,6 @@
 //! Scan steps that report locked and uncommitted rows, and key locks that end early.
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::IndexId,
     index::EntryRange,
     locking_scan::{Candidate, Claim, Contended, LockingProgram},
@@ -20,7 +19,6 @@ fn cluster_with(rows: &[(u64, i64)]) -> Cluster {
     let (mut cluster, mut catalog) = (Cluster::with_memory(1, 64 << 20), catalog());
     catalog.version += 1;
     catalog.tables[0].indexes.push(Index { id: BY_BALANCE, ..Index::new("balance", vec![1]) });
-    cluster.tell(0, ToWorker::Version(ClusterVersion::V14));
     cluster.tell(0, ToWorker::Catalog(Arc::new(catalog)));
     cluster.epoch(2);
     cluster.settle();

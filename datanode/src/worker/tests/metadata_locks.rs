@@ -1,7 +1,6 @@
 //! Metadata locks and the bindings of SQL statements.
 
 use twofold_proto::{
-    format::ClusterVersion,
     message::{TABLE_LOCK_TIMESTAMP, TransactionRef, TransactionState},
     metadata_lock::{Barred, Binding, Intent, MetadataRequest, NameCheck},
 };
@@ -20,8 +19,7 @@ const GATE: MetadataRequest = MetadataRequest::Gate { barred: Barred::All, admit
 const CHANGE: u32 = 9;
 
 fn cluster() -> (Cluster, Vec<u64>) {
-    let mut cluster = Cluster::new(2);
-    (0..2).for_each(|node| cluster.tell(node, ToWorker::Version(ClusterVersion::V14)));
+    let cluster = Cluster::new(2);
     let keys = keys_at(&cluster, &[0, 1]);
     (cluster, keys)
 }

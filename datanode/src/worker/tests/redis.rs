@@ -15,7 +15,6 @@ fn node() -> Cluster {
     catalog
         .tables
         .extend([Table { id: TableId(3), ..heads_table(0) }, Table { id: TableId(4), ..pages_table(0) }]);
-    cluster.tell(0, ToWorker::Version(ClusterVersion::V12));
     cluster.tell(0, ToWorker::Catalog(Arc::new(catalog)));
     cluster
 }

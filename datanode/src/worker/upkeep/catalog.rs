@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, sync::Arc};
 use twofold_proto::{
     catalog::{CatalogTable, Definitions},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::{PartitionId, TableId},
     schema::Schema,
 };
@@ -77,10 +76,8 @@ impl Worker {
 
     /// Installs the schema of `owner` or of one of its internal tables, unless it is unchanged.
     fn install(&mut self, schema: Schema, owner: &CatalogTable) {
-        // A shadow closes with its table: a client may learn of the swap first, and the shadow lacks the table's children. API nodes
-        // of earlier releases still lock it then.
-        let is_shadow =
-            self.cx.version >= ClusterVersion::V14 && self.cx.tables.catalog.is_closing_shadow(schema.id);
+        // A shadow closes with its table: a client may learn of the swap first, and the shadow lacks the table's children.
+        let is_shadow = self.cx.tables.catalog.is_closing_shadow(schema.id);
         let schema = if is_shadow { schema.with_closed(true) } else { schema };
         #[cfg(feature = "mutations")]
         let schema = match self.cx.mutated(crate::mutation::Mutation::WriteClosedTable) {

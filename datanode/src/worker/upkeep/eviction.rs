@@ -11,7 +11,6 @@ use std::{
 
 use twofold_proto::{
     evaluate::CurrentRow,
-    format::ClusterVersion,
     ids::{PartitionId, TableId, TransactionId},
     operation::{OperationKind, OperationRef},
 };
@@ -103,15 +102,15 @@ impl Eviction {
     }
 
     #[inline]
-    pub(super) fn has_caches(&self, cx: &Context) -> bool {
-        !self.counts.is_empty() && cx.version >= ClusterVersion::V12
+    pub(super) fn has_caches(&self) -> bool {
+        !self.counts.is_empty()
     }
 
     /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
     pub fn request_eviction(&self, cx: &Context, bytes: usize) -> bool {
         let Eviction { wanted, has_work, is_exhausted, .. } = self;
         let can_help =
-            self.has_caches(cx) && !is_exhausted && cx.demand(bytes) < cx.memory_share(TARGET_PERCENT);
+            self.has_caches() && !is_exhausted && cx.demand(bytes) < cx.memory_share(TARGET_PERCENT);
         if can_help {
             wanted.set(wanted.get().max(bytes).max(1));
             has_work.set(true);
@@ -123,7 +122,7 @@ impl Eviction {
     #[inline]
     pub fn awaits_eviction(&self, cx: &Context, operation: &OperationRef<'_>) -> bool {
         let bytes = operation.key.len() + operation.body.len();
-        self.has_caches(cx)
+        self.has_caches()
             && operation.writes()
             && operation.kind != OperationKind::Delete
             && !cx.has_margin(bytes)
@@ -158,8 +157,8 @@ impl Eviction {
     }
 
     /// Records that a housekeeping transaction will free this much memory.
-    pub fn expect_freed(&mut self, cx: &Context, slot: u32, id: TransactionId, bytes: u64) {
-        if self.has_caches(cx) {
+    pub fn expect_freed(&mut self, slot: u32, id: TransactionId, bytes: u64) {
+        if self.has_caches() {
             self.in_flight.push_back((slot, id, bytes));
             self.in_flight_bytes += bytes;
         }
@@ -212,7 +211,7 @@ struct Census {
 
 impl Worker {
     pub(super) fn tick_eviction(&mut self) {
-        if self.eviction.has_caches(&self.cx) {
+        if self.eviction.has_caches() {
             self.eviction.continue_census(&mut self.cx, &self.cold);
             self.evict();
         }
@@ -222,7 +221,7 @@ impl Worker {
     pub(in crate::worker) fn evict(&mut self) {
         self.eviction.has_work.set(false);
         // The memory of a dropped table is about to be free.
-        if !self.eviction.has_caches(&self.cx)
+        if !self.eviction.has_caches()
             || !self.cx.has_lease()
             || !self.redo.takes_writes(&self.cx)
             || self.cx.store.is_freeing()
@@ -298,7 +297,7 @@ impl Worker {
         let before = self.eviction.in_flight.len();
         for (partition, row, bytes, pages, has_expired) in victims {
             let Some((slot, id)) = self.purge_row(partition, &row) else { continue };
-            self.eviction.expect_freed(&self.cx, slot, id, bytes);
+            self.eviction.expect_freed(slot, id, bytes);
             self.eviction.orphans.extend(pages);
             if has_expired {
                 self.count_expired(row.table);

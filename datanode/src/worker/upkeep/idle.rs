@@ -1,7 +1,6 @@
 //! Tells the node whether this worker needs epochs at their usual pace. See `docs/internals/transactions.md`.
 
 use twofold_proto::{
-    format::ClusterVersion,
     ids::Epoch,
     link::Messages,
     message::Kind,
@@ -79,7 +78,6 @@ impl Worker {
     fn needs_epochs(&self) -> bool {
         let (cx, view) = (&self.cx, self.cx.membership.view());
         self.idleness.requests > READS_MAX
-            || cx.version < ClusterVersion::V17
             // The president's order for an adopted epoch is on its way, or else the worker that began it is not idle.
             || cx.epoch > self.idleness.ordered.0.max(cx.commit_order.adopted)
             || self.open_requests() > 0

@@ -51,14 +51,11 @@ impl Worker {
             Subject::Evictions => {
                 let evictions: Vec<_> =
                     self.eviction.counts().iter().map(|(&table, &rows)| (table, rows)).collect();
-                return match self.cx.version >= twofold_proto::format::ClusterVersion::V24 {
-                    true => self.cx.send_control(
-                        client,
-                        Kind::EvictionsConf,
-                        &(request, evictions, self.purge.expired_keys),
-                    ),
-                    false => self.cx.send_control(client, Kind::EvictionsConf, &(request, evictions)),
-                };
+                return self.cx.send_control(
+                    client,
+                    Kind::EvictionsConf,
+                    &(request, evictions, self.purge.expired_keys),
+                );
             }
             Subject::ExpiringTables => {
                 let answer = (request, Vec::from_iter(self.cx.store.expiring_tables()));

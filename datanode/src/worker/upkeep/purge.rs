@@ -3,7 +3,6 @@
 use twofold_proto::{
     change::Notes,
     evaluate::CurrentRow,
-    format::ClusterVersion,
     ids::{PartitionId, TableId, TransactionId},
 };
 use twofold_redis::event::{Event, Note};
@@ -81,22 +80,17 @@ impl Worker {
         let (slot, id) = self.participant.begin_housekeeping(&mut self.cx, partition);
         let key = LockKey { table: expired.table, partition, tag: expired.tag, key: &expired.key };
         self.batches.promote_key(&mut self.cx, &mut self.participant, &mut self.write_sets, &key);
-        let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, (slot, id), &key)?;
+        let lock = self.participant.lock_or_end(&mut self.cx, &mut self.write_sets, slot, &key)?;
         let row = self.cx.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
-            if self.redis.has_heads(expired.table) && self.cx.version >= ClusterVersion::V19 {
+            if self.redis.has_heads(expired.table) {
                 let events = match (1..=self.cx.time.0).contains(&row.expiry().0) {
                     true => self.redis.expiry_events(expired.table, || row.body(), row.expiry().0),
                     false => &[Event::Evicted],
                 };
                 return Note::encode(0, events.iter().copied());
             }
-            former_key(
-                &self.cx,
-                &plan,
-                Some(&CurrentRow::stored(&plan.schema, row.indexed(&mut Vec::new()))),
-                None,
-            )
+            former_key(&plan, Some(&CurrentRow::stored(&plan.schema, row.indexed(&mut Vec::new()))), None)
         });
         let pended =
             self.pend(slot, lock, plan.version as u16, None, Notes { key_values, ..Notes::default() }, false);

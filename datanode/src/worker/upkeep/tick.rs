@@ -115,7 +115,7 @@ impl Worker {
         self.allow_maintenance();
         self.maintain();
         // Eviction and the row cache keep memory full on purpose, and start compactions themselves.
-        if !self.eviction.has_caches(&self.cx) && !self.cx.store.has_disk_tables() || !is_short(&self.cx) {
+        if !self.eviction.has_caches() && !self.cx.store.has_disk_tables() || !is_short(&self.cx) {
             self.reclaim.survey(&mut self.cx);
         }
         self.reclaim_memory();

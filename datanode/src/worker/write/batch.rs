@@ -403,8 +403,7 @@ impl Worker {
         {
             return false;
         }
-        let former_key =
-            former_key(&self.cx, plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
+        let former_key = former_key(plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes =
             Notes { key_values: if events.is_empty() { &former_key } else { &events }, ..Notes::default() };
         let noted = super::before_image::with_before_image(&self.cx, &key, notes);

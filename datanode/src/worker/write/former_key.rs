@@ -1,9 +1,8 @@
 //! Keeps the spelling of a collated key that a write changes or deletes, for the change stream.
 
-use twofold_proto::{change::key_note, evaluate::CurrentRow, format::ClusterVersion, row::RowRef};
+use twofold_proto::{change::key_note, evaluate::CurrentRow, row::RowRef};
 
 use super::plan::WritePlan;
-use crate::worker::context::Context;
 
 /// The encoded key values of `old`, unless the `new` body has the same ones.
 #[inline(never)]
@@ -19,15 +18,12 @@ fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
 /// The [`key_values`](twofold_proto::change::Notes::key_values) for deleting a row, or for replacing it by a `new` body of some schema version.
 #[inline]
 pub(in crate::worker) fn former_key(
-    cx: &Context,
     plan: &WritePlan,
     old: Option<&CurrentRow<'_>>,
     new: Option<(u32, &[u8])>,
 ) -> Vec<u8> {
     match old {
-        Some(old) if plan.has_collated_key && cx.version >= ClusterVersion::V10 => {
-            lost_spelling(&old.row, new)
-        }
+        Some(old) if plan.has_collated_key => lost_spelling(&old.row, new),
         _ => Vec::new(),
     }
 }

@@ -397,13 +397,12 @@ impl Worker {
         let LockKey { table, partition, tag, key } = op.key;
         match before.is_pending.then(|| self.cx.store.row(table, partition, tag, key)) {
             Some(Some(row)) => former_key(
-                &self.cx,
                 op.plan,
                 Some(&CurrentRow::stored(&op.plan.schema, row.indexed(&mut Vec::new()))),
                 new,
             ),
             Some(None) if new.is_some() => Vec::new(),
-            _ => former_key(&self.cx, op.plan, before.row.as_ref(), new),
+            _ => former_key(op.plan, before.row.as_ref(), new),
         }
     }
 
@@ -553,11 +552,7 @@ impl Worker {
             before.into_iter().chain(after).collect()
         } else if locked.mode == Some(Mode::Exclusive) && !op.enters {
             // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
-            before
-                .filter(|_| self.participant.locks().is_in_arrival_order())
-                .into_iter()
-                .flat_map(|row| [row; 2])
-                .collect()
+            before.into_iter().flat_map(|row| [row; 2]).collect()
         } else {
             return Vec::new();
         };

@@ -1,7 +1,5 @@
 //! The properties that the table declares for each function.
 
-use twofold_proto::format::ClusterVersion;
-
 use super::{Call, Function};
 use crate::{
     error::SqlError,
@@ -118,7 +116,7 @@ pub(super) struct Definition {
     pub strings: Strings,
     pub compares: bool,
     pub is_volatile: bool,
-    pub pushdown: Option<(Size, ClusterVersion)>,
+    pub pushdown: Option<Size>,
 }
 
 /// A deterministic function with one of each argument. It is NULL if any of them is, and runs on API nodes only.
@@ -166,9 +164,9 @@ impl Definition {
         Definition { is_volatile: true, ..self }
     }
 
-    /// Workers evaluate it in clusters of at least this version.
-    pub const fn pushed(self, since: ClusterVersion, size: Size) -> Definition {
-        Definition { pushdown: Some((size, since)), ..self }
+    /// Workers evaluate it.
+    pub const fn pushed(self, size: Size) -> Definition {
+        Definition { pushdown: Some(size), ..self }
     }
 }
 

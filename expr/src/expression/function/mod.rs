@@ -29,7 +29,6 @@ pub use self::{
 use super::{Context, evaluate::alternative, tree::Expr};
 use crate::{error::SqlError, types::SqlType, value::Datum};
 use definition::{Nulls, Returns};
-use twofold_proto::format::ClusterVersion;
 
 impl Function {
     /// What it expects of the argument at `index`.
@@ -76,8 +75,8 @@ impl Function {
         self.definition().strings
     }
 
-    /// A bound on its result, and the first cluster version whose workers evaluate it; `None` if none do.
-    pub(crate) fn pushdown(self) -> Option<(Size, ClusterVersion)> {
+    /// A bound on its result; `None` if workers do not evaluate it.
+    pub(crate) fn pushdown(self) -> Option<Size> {
         self.definition().pushdown
     }
 

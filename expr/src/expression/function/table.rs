@@ -3,8 +3,6 @@
 //! A name that starts with a sign cannot be written in SQL. The binder calls such a function for other syntax, or with arguments
 //! of its own. Programs identify a function by its first name, which must therefore never change.
 
-use twofold_proto::format::ClusterVersion;
-
 use super::{
     Argument::{self, *},
     Size::{self, JsonPart, Scalar, Search, Sum, Times, Widest},
@@ -65,9 +63,6 @@ macro_rules! functions {
     };
 }
 
-const V5: ClusterVersion = ClusterVersion::V5;
-const V7: ClusterVersion = ClusterVersion::V7;
-
 const BIGINT: Returns = Type(SqlType::BIGINT);
 const UNSIGNED: Returns = Type(SqlType::UNSIGNED);
 const COUNT: Returns = Returns::Count;
@@ -92,97 +87,97 @@ const fn varchar(length: u32) -> Returns {
 
 functions! {
     /// The absolute value.
-    Abs = "abs" => define(numeric::call, &[Real], ROUNDED).pushed(V5, Scalar);
+    Abs = "abs" => define(numeric::call, &[Real], ROUNDED).pushed(Scalar);
     /// The least integer that is not less.
-    Ceiling = "ceiling" | "ceil" => define(numeric::call, &[Real], ROUNDED).pushed(V5, Scalar);
+    Ceiling = "ceiling" | "ceil" => define(numeric::call, &[Real], ROUNDED).pushed(Scalar);
     /// The greatest integer that is not greater.
-    Floor = "floor" => define(numeric::call, &[Real], ROUNDED).pushed(V5, Scalar);
+    Floor = "floor" => define(numeric::call, &[Real], ROUNDED).pushed(Scalar);
     /// Rounds to a number of digits.
-    Round = "round" => define(numeric::call, &[Real, Count], ROUNDED).least(1).pushed(V5, Scalar);
+    Round = "round" => define(numeric::call, &[Real, Count], ROUNDED).least(1).pushed(Scalar);
     /// Truncates to a number of digits.
-    Truncate = "truncate" => define(numeric::call, &[Real, Count], ROUNDED).pushed(V5, Scalar);
+    Truncate = "truncate" => define(numeric::call, &[Real, Count], ROUNDED).pushed(Scalar);
     /// -1, 0 or 1.
-    Sign = "sign" => define(numeric::call, &[Real], BIGINT).pushed(V5, Scalar);
+    Sign = "sign" => define(numeric::call, &[Real], BIGINT).pushed(Scalar);
     /// The first argument that is not NULL.
     Coalesce = "coalesce" => define(choice::coalesce, &[Alternative], CHOSEN)
-        .repeats(1).nulls(Nulls::Handled).strings(All).pushed(V5, Widest);
+        .repeats(1).nulls(Nulls::Handled).strings(All).pushed(Widest);
     /// The second argument if the first is NULL.
     IfNull = "ifnull" => define(choice::coalesce, &[Alternative, Alternative], CHOSEN)
-        .nulls(Nulls::Handled).strings(All).pushed(V5, Widest);
+        .nulls(Nulls::Handled).strings(All).pushed(Widest);
     /// NULL if both arguments are equal.
     NullIf = "nullif" => define(choice::null_if, &[Any, Any], CHOSEN)
-        .nulls(Nulls::First).strings(First).compares().pushed(V5, Widest);
+        .nulls(Nulls::First).strings(First).compares().pushed(Widest);
     /// The second argument if the first holds, otherwise the third.
     If = "if" => define(choice::choose, &[Condition, Alternative, Alternative], CHOSEN)
-        .nulls(Nulls::Handled).strings(All).pushed(V5, Widest);
+        .nulls(Nulls::Handled).strings(All).pushed(Widest);
     /// The greatest argument.
     Greatest = "greatest" => define(choice::extreme, &[Alternative, Alternative], CHOSEN)
-        .repeats(1).strings(All).compares().pushed(V5, Widest);
+        .repeats(1).strings(All).compares().pushed(Widest);
     /// The least argument.
     Least = "least" => define(choice::extreme, &[Alternative, Alternative], CHOSEN)
-        .repeats(1).strings(All).compares().pushed(V5, Widest);
+        .repeats(1).strings(All).compares().pushed(Widest);
     /// Joins strings.
-    Concat = "concat" => define(string::call, &[Text], STRING).repeats(1).strings(All).pushed(V5, Sum(1));
+    Concat = "concat" => define(string::call, &[Text], STRING).repeats(1).strings(All).pushed(Sum(1));
     /// Joins strings with the first between them.
     ConcatWs = "concat_ws" => define(string::call, &[Text, Text], STRING)
-        .repeats(1).nulls(Nulls::First).strings(All).pushed(V5, Size::Separated);
+        .repeats(1).nulls(Nulls::First).strings(All).pushed(Size::Separated);
     /// The number of bytes.
-    Length = "length" | "octet_length" => define(string::call, &[Bytes], COUNT).pushed(V5, Scalar);
+    Length = "length" | "octet_length" => define(string::call, &[Bytes], COUNT).pushed(Scalar);
     /// The number of characters.
-    CharLength = "char_length" | "character_length" => define(string::call, &[Text], COUNT).pushed(V5, Scalar);
+    CharLength = "char_length" | "character_length" => define(string::call, &[Text], COUNT).pushed(Scalar);
     /// Converts to upper case.
-    Upper = "upper" | "ucase" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 2));
+    Upper = "upper" | "ucase" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 2));
     /// Converts to lower case.
-    Lower = "lower" | "lcase" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 2));
+    Lower = "lower" | "lcase" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 2));
     /// The characters from a position on, counted from 1.
     Substring = "substring" | "substr" | "mid" => define(string::call, &[Text, Count, Count], STRING)
-        .least(2).strings(First).pushed(V5, Times(0, 1));
+        .least(2).strings(First).pushed(Times(0, 1));
     /// The first characters.
-    Left = "left" => define(string::call, &[Text, Count], STRING).strings(First).pushed(V5, Times(0, 1));
+    Left = "left" => define(string::call, &[Text, Count], STRING).strings(First).pushed(Times(0, 1));
     /// The last characters.
-    Right = "right" => define(string::call, &[Text, Count], STRING).strings(First).pushed(V5, Times(0, 1));
+    Right = "right" => define(string::call, &[Text, Count], STRING).strings(First).pushed(Times(0, 1));
     /// Removes spaces at both ends.
-    Trim = "trim" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 1));
+    Trim = "trim" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 1));
     /// Removes leading spaces.
-    LTrim = "ltrim" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 1));
+    LTrim = "ltrim" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 1));
     /// Removes trailing spaces.
-    RTrim = "rtrim" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 1));
+    RTrim = "rtrim" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 1));
     /// Replaces each occurrence of a string.
-    Replace = "replace" => define(string::call, &[Text, Text, Text], STRING).strings(First).pushed(V5, Size::Replaced);
+    Replace = "replace" => define(string::call, &[Text, Text, Text], STRING).strings(First).pushed(Size::Replaced);
     /// Repeats a string.
     Repeat = "repeat" => define(string::call, &[Text, Count], STRING).strings(First);
     /// Reverses the characters.
-    Reverse = "reverse" => define(string::call, &[Text], PART).strings(First).pushed(V5, Times(0, 1));
+    Reverse = "reverse" => define(string::call, &[Text], PART).strings(First).pushed(Times(0, 1));
     /// Converts to hexadecimal digits.
-    Hex = "hex" => define(string::call, &[NumberOrText], STRING).pushed(V5, Times(0, 2));
+    Hex = "hex" => define(string::call, &[NumberOrText], STRING).pushed(Times(0, 2));
     /// Converts from hexadecimal digits.
-    Unhex = "unhex" => define(string::call, &[Text], STRING).strings(Strings::Binary).pushed(V5, Times(0, 1));
+    Unhex = "unhex" => define(string::call, &[Text], STRING).strings(Strings::Binary).pushed(Times(0, 1));
     /// Adds an interval: `a + INTERVAL 1 DAY`, DATE_ADD.
-    Later = "+ interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(V5, Scalar);
+    Later = "+ interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(Scalar);
     /// The number of units between two times.
-    Between = "timestampdiff" => define(time::call, &[Any, Date, Date], BIGINT).pushed(V5, Scalar);
+    Between = "timestampdiff" => define(time::call, &[Any, Date, Date], BIGINT).pushed(Scalar);
     /// A field of a time, by its name: YEAR, HOUR and others.
-    Part = "extract" => define(time::call, &[Any, Any], COUNT).pushed(V5, Scalar);
+    Part = "extract" => define(time::call, &[Any, Any], COUNT).pushed(Scalar);
     /// The number of days between two dates.
-    DateDiff = "datediff" => define(time::call, &[Date, Date], COUNT).pushed(V5, Scalar);
+    DateDiff = "datediff" => define(time::call, &[Date, Date], COUNT).pushed(Scalar);
     /// The date of a time.
-    DateOf = "date" => define(time::call, &[Date], DATE).pushed(V5, Scalar);
+    DateOf = "date" => define(time::call, &[Date], DATE).pushed(Scalar);
     /// The last day of the month.
-    LastDay = "last_day" => define(time::call, &[Date], DATE).pushed(V5, Scalar);
+    LastDay = "last_day" => define(time::call, &[Date], DATE).pushed(Scalar);
     /// Formats a date. Workers of earlier versions lack the week specifiers.
-    DateFormat = "date_format" => define(calendar::format_date, &[Date, Text], TEMPORAL).pushed(V7, Times(1, 6));
+    DateFormat = "date_format" => define(calendar::format_date, &[Date, Text], TEMPORAL).pushed(Times(1, 6));
     /// The seconds since 1970 of a time in UTC.
-    UnixTime = "unix_timestamp" => define(time::call, &[Date], TEMPORAL).pushed(V5, Scalar);
+    UnixTime = "unix_timestamp" => define(time::call, &[Date], TEMPORAL).pushed(Scalar);
     /// The time in UTC of seconds since 1970.
-    FromUnixTime = "from_unixtime" => define(time::call, &[Count], TEMPORAL).pushed(V5, Scalar);
+    FromUnixTime = "from_unixtime" => define(time::call, &[Count], TEMPORAL).pushed(Scalar);
     /// The position of the first string among the others, or 0. This is the number of an ENUM.
-    Field = "+ field" => define(choice::enum_position, &[Any, Any], BIGINT).repeats(1).pushed(V5, Scalar);
+    Field = "+ field" => define(choice::enum_position, &[Any, Any], BIGINT).repeats(1).pushed(Scalar);
     /// Whether a regular expression matches.
     Regexp = "regexp_like" => define(regexp::like, &[Text, Text, Any], Truth).least(2).compares();
     /// Subtracts an interval: `a - INTERVAL 1 DAY`, DATE_SUB.
-    Earlier = "- interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(V5, Scalar);
+    Earlier = "- interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(Scalar);
     /// EXTRACT, which keeps the sign of a negative TIME.
-    SignedPart = "+ extract" => define(time::call, &[Any, Any], COUNT).pushed(V5, Scalar);
+    SignedPart = "+ extract" => define(time::call, &[Any, Any], COUNT).pushed(Scalar);
     /// `LAST_INSERT_ID(expr)`: returns its argument and makes it the session's insert id.
     SetInsertId = "last_insert_id" => define(choice::set_insert_id, &[Count], UNSIGNED).nulls(Nulls::Handled);
     /// `LAST_INSERT_ID()`. The argument is the session's insert id before the statement.
@@ -215,14 +210,14 @@ functions! {
     // Strings
 
     /// The first byte.
-    Ascii = "ascii" => define(text::ascii, &[Bytes], COUNT).pushed(V7, Scalar);
+    Ascii = "ascii" => define(text::ascii, &[Bytes], COUNT).pushed(Scalar);
     /// The bytes of the first character, as a number.
-    Ord = "ord" => define(text::ord, &[Bytes], BIGINT).pushed(V7, Scalar);
+    Ord = "ord" => define(text::ord, &[Bytes], BIGINT).pushed(Scalar);
     /// The number of bits.
-    BitLength = "bit_length" => define(text::bit_length, &[Bytes], COUNT).pushed(V7, Scalar);
+    BitLength = "bit_length" => define(text::bit_length, &[Bytes], COUNT).pushed(Scalar);
     /// The bytes of numbers.
     Char = "char" => define(text::char, &[Count], Returns::String(|call| 4 * call.types.len() as u32))
-        .repeats(1).nulls(Nulls::Handled).strings(Strings::Binary).pushed(V7, Sum(1));
+        .repeats(1).nulls(Nulls::Handled).strings(Strings::Binary).pushed(Sum(1));
     /// A string of spaces.
     Space = "space" => define(text::space, &[Count], Returns::String(|call| call.count(0)));
     /// Pads on the left, or truncates, to a length.
@@ -234,22 +229,22 @@ functions! {
         text::insert,
         &[Text, Count, Count, Text],
         Returns::String(|call| call.length(0).saturating_add(call.length(3))),
-    ).strings(First).pushed(V7, Sum(1));
+    ).strings(First).pushed(Sum(1));
     /// `TRIM(BOTH text FROM subject)`.
-    Strip = "+ trim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(V7, Times(0, 1));
+    Strip = "+ trim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// `TRIM(LEADING text FROM subject)`.
-    StripStart = "+ ltrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(V7, Times(0, 1));
+    StripStart = "+ ltrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// `TRIM(TRAILING text FROM subject)`.
-    StripEnd = "+ rtrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(V7, Times(0, 1));
+    StripEnd = "+ rtrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// A string as an SQL literal.
     Quote = "quote" => define(text::quote, &[Text], Returns::String(|call| call.length(0).saturating_mul(2).saturating_add(4)))
-        .nulls(Nulls::Handled).pushed(V7, Times(0, 2));
+        .nulls(Nulls::Handled).pushed(Times(0, 2));
     /// The strings whose bits are set, with commas between them.
     MakeSet = "make_set" => define(
         text::make_set,
         &[Count, Text],
         Returns::String(|call| call.total(1).saturating_add(call.types.len() as u32)),
-    ).repeats(1).nulls(Nulls::First).strings(All).pushed(V7, Sum(1));
+    ).repeats(1).nulls(Nulls::First).strings(All).pushed(Sum(1));
     /// One of two strings for each bit.
     ExportSet = "export_set" => define(
         text::export_set,
@@ -258,26 +253,26 @@ functions! {
     ).least(3).strings(All);
     /// The Soundex code.
     Soundex = "soundex" => define(text::soundex, &[Text], Returns::String(|call| call.length(0).max(4)))
-        .strings(First).pushed(V7, Times(0, 1));
+        .strings(First).pushed(Times(0, 1));
     /// Encodes in Base64.
     ToBase64 = "to_base64" => define(text::to_base64, &[Bytes], Returns::String(|call| call.bytes(0).saturating_add(2).saturating_mul(2)))
-        .pushed(V7, Times(0, 2));
+        .pushed(Times(0, 2));
     /// Decodes Base64.
-    FromBase64 = "from_base64" => define(text::from_base64, &[Text], PART).strings(Strings::Binary).pushed(V7, Times(0, 1));
+    FromBase64 = "from_base64" => define(text::from_base64, &[Text], PART).strings(Strings::Binary).pushed(Times(0, 1));
     /// `CONVERT(value USING charset)`.
-    Recode = "+ convert" => define(text::recode, &[Text, Any], PART).pushed(V7, Times(0, 3));
+    Recode = "+ convert" => define(text::recode, &[Text, Any], PART).pushed(Times(0, 3));
     /// The position of the first string in the second.
-    Locate = "locate" => define(search::locate, &[Text, Text, Count], COUNT).least(2).compares().pushed(V7, Search(0));
+    Locate = "locate" => define(search::locate, &[Text, Text, Count], COUNT).least(2).compares().pushed(Search(0));
     /// The position of the second string in the first.
-    Instr = "instr" => define(search::locate, &[Text, Text], COUNT).strings(First).compares().pushed(V7, Search(1));
+    Instr = "instr" => define(search::locate, &[Text, Text], COUNT).strings(First).compares().pushed(Search(1));
     /// The position of a string in a list with commas.
     FindInSet = "find_in_set" => define(search::find_in_set, &[Text, Text], COUNT)
-        .strings(All).compares().pushed(V7, Search(0));
+        .strings(All).compares().pushed(Search(0));
     /// Compares two strings.
-    Strcmp = "strcmp" => define(search::strcmp, &[Text, Text], COUNT).strings(All).compares().pushed(V7, Scalar);
+    Strcmp = "strcmp" => define(search::strcmp, &[Text, Text], COUNT).strings(All).compares().pushed(Scalar);
     /// The part before or after an occurrence of a delimiter.
     SubstringIndex = "substring_index" => define(search::substring_index, &[Text, Text, Count], PART)
-        .strings(First).pushed(V7, Times(0, 1));
+        .strings(First).pushed(Times(0, 1));
     /// The position of a match.
     RegexpInstr = "regexp_instr" => define(regexp::instr, &[Text, Text, Count, Count, Count, Any], COUNT)
         .least(2).compares();
@@ -292,22 +287,22 @@ functions! {
 
     /// `FIELD`: the position of the first argument among the others, or 0.
     Position = "field" => define(choice::field, &[Any, Any], COUNT)
-        .repeats(1).nulls(Nulls::Handled).compares().pushed(V7, Scalar);
+        .repeats(1).nulls(Nulls::Handled).compares().pushed(Scalar);
     /// The string at a position.
     Elt = "elt" => define(choice::elt, &[Count, Text], Returns::String(|call| call.lengths(1).max().unwrap_or(0)))
-        .repeats(1).nulls(Nulls::First).strings(All).pushed(V7, Widest);
+        .repeats(1).nulls(Nulls::First).strings(All).pushed(Widest);
     /// How many bounds of an ascending list are not greater than the first argument.
     Interval = "interval" => define(choice::interval, &[Real, Real], COUNT)
-        .repeats(1).nulls(Nulls::Handled).pushed(V7, Scalar);
+        .repeats(1).nulls(Nulls::Handled).pushed(Scalar);
 
     // Numbers. The last digit of a transcendental function can depend on a node's C library, so those are not pushed down.
 
     /// The square root.
-    Sqrt = "sqrt" => define(|call| math::unary(call, f64::sqrt), &[Real], DOUBLE).pushed(V7, Scalar);
+    Sqrt = "sqrt" => define(|call| math::unary(call, f64::sqrt), &[Real], DOUBLE).pushed(Scalar);
     /// Converts radians to degrees. Adding zero drops the sign of a zero, as in MySQL.
-    Degrees = "degrees" => define(|call| math::unary(call, |angle| angle.to_degrees() + 0.0), &[Real], DOUBLE).pushed(V7, Scalar);
+    Degrees = "degrees" => define(|call| math::unary(call, |angle| angle.to_degrees() + 0.0), &[Real], DOUBLE).pushed(Scalar);
     /// Converts degrees to radians, likewise.
-    Radians = "radians" => define(|call| math::unary(call, |angle| angle.to_radians() + 0.0), &[Real], DOUBLE).pushed(V7, Scalar);
+    Radians = "radians" => define(|call| math::unary(call, |angle| angle.to_radians() + 0.0), &[Real], DOUBLE).pushed(Scalar);
     /// The exponential function.
     Exp = "exp" => define(|call| math::unary(call, f64::exp), &[Real], DOUBLE);
     /// Raises to a power.
@@ -335,91 +330,91 @@ functions! {
     /// The arc tangent of a number or a quotient.
     Atan = "atan" | "atan2" => define(math::atan, &[Real, Real], DOUBLE).least(1);
     /// The number of bits that are set.
-    BitCount = "bit_count" => define(math::bit_count, &[Count], COUNT).pushed(V7, Scalar);
+    BitCount = "bit_count" => define(math::bit_count, &[Count], COUNT).pushed(Scalar);
     /// Converts between number bases.
-    Conv = "conv" => define(math::conv, &[Digits, Count, Count], varchar(65)).pushed(V7, Size::Bytes(65));
+    Conv = "conv" => define(math::conv, &[Digits, Count, Count], varchar(65)).pushed(Size::Bytes(65));
     /// Converts to binary digits.
-    Bin = "bin" => define(math::conv, &[Digits], varchar(65)).pushed(V7, Size::Bytes(65));
+    Bin = "bin" => define(math::conv, &[Digits], varchar(65)).pushed(Size::Bytes(65));
     /// Converts to octal digits.
-    Oct = "oct" => define(math::conv, &[Digits], varchar(65)).pushed(V7, Size::Bytes(65));
+    Oct = "oct" => define(math::conv, &[Digits], varchar(65)).pushed(Size::Bytes(65));
     /// A number with grouped digits.
     Format = "format" => define(math::format, &[Real, Count, Text], varchar(450))
-        .least(2).nulls(Nulls::First).pushed(V7, Size::Bytes(450));
+        .least(2).nulls(Nulls::First).pushed(Size::Bytes(450));
 
     // Dates and times
 
     /// The name of the weekday.
-    DayName = "dayname" => define(calendar::day_name, &[Date], varchar(9)).pushed(V7, Size::Bytes(9));
+    DayName = "dayname" => define(calendar::day_name, &[Date], varchar(9)).pushed(Size::Bytes(9));
     /// The name of the month.
-    MonthName = "monthname" => define(calendar::month_name, &[Date], varchar(9)).pushed(V7, Size::Bytes(9));
+    MonthName = "monthname" => define(calendar::month_name, &[Date], varchar(9)).pushed(Size::Bytes(9));
     /// The week of the year, in a mode.
-    Week = "week" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(V7, Scalar);
+    Week = "week" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(Scalar);
     /// The week of ISO 8601.
-    WeekOfYear = "weekofyear" => define(calendar::week, &[Date], COUNT).pushed(V7, Scalar);
+    WeekOfYear = "weekofyear" => define(calendar::week, &[Date], COUNT).pushed(Scalar);
     /// The year and the week, as YYYYWW.
-    YearWeek = "yearweek" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(V7, Scalar);
+    YearWeek = "yearweek" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(Scalar);
     /// `EXTRACT(YEAR_MONTH FROM date)`.
-    YearMonth = "+ year_month" => define(calendar::year_month, &[Date], COUNT).pushed(V7, Scalar);
+    YearMonth = "+ year_month" => define(calendar::year_month, &[Date], COUNT).pushed(Scalar);
     /// `CAST(value AS YEAR)`.
-    YearOf = "+ cast as year" => define(calendar::year, &[Any], Type(SqlType::Year)).pushed(V7, Scalar);
+    YearOf = "+ cast as year" => define(calendar::year, &[Any], Type(SqlType::Year)).pushed(Scalar);
     /// The days since the year 0.
-    ToDays = "to_days" => define(calendar::to_days, &[Date], COUNT).pushed(V7, Scalar);
+    ToDays = "to_days" => define(calendar::to_days, &[Date], COUNT).pushed(Scalar);
     /// The seconds since the year 0.
-    ToSeconds = "to_seconds" => define(calendar::to_seconds, &[Date], BIGINT).pushed(V7, Scalar);
+    ToSeconds = "to_seconds" => define(calendar::to_seconds, &[Date], BIGINT).pushed(Scalar);
     /// The date of days since the year 0.
-    FromDays = "from_days" => define(calendar::from_days, &[Count], DATE).pushed(V7, Scalar);
+    FromDays = "from_days" => define(calendar::from_days, &[Count], DATE).pushed(Scalar);
     /// The date of a year and a day in it.
-    MakeDate = "makedate" => define(calendar::make_date, &[Count, Count], DATE).pushed(V7, Scalar);
+    MakeDate = "makedate" => define(calendar::make_date, &[Count, Count], DATE).pushed(Scalar);
     /// Adds months to a period, YYYYMM.
-    PeriodAdd = "period_add" => define(calendar::period_add, &[Count, Count], BIGINT).pushed(V7, Scalar);
+    PeriodAdd = "period_add" => define(calendar::period_add, &[Count, Count], BIGINT).pushed(Scalar);
     /// The months between two periods.
-    PeriodDiff = "period_diff" => define(calendar::period_diff, &[Count, Count], BIGINT).pushed(V7, Scalar);
+    PeriodDiff = "period_diff" => define(calendar::period_diff, &[Count, Count], BIGINT).pushed(Scalar);
     /// `GET_FORMAT`. The first argument is the name of the type.
-    GetFormat = "+ get_format" => define(calendar::get_format, &[Any, Text], varchar(17)).pushed(V7, Size::Bytes(17));
+    GetFormat = "+ get_format" => define(calendar::get_format, &[Any, Text], varchar(17)).pushed(Size::Bytes(17));
     /// The count of a compound interval, in its smallest unit.
-    IntervalCount = "+ interval count" => define(calendar::interval_count, &[Text, Any], BIGINT).pushed(V7, Scalar);
+    IntervalCount = "+ interval count" => define(calendar::interval_count, &[Text, Any], BIGINT).pushed(Scalar);
     /// EXTRACT with a compound unit.
-    CompoundPart = "+ extract compound" => define(clock::extract, &[Any, Time], BIGINT).pushed(V7, Scalar);
+    CompoundPart = "+ extract compound" => define(clock::extract, &[Any, Time], BIGINT).pushed(Scalar);
     /// `STR_TO_DATE`. A third argument makes the result a DATETIME, whatever the format.
     StrToDate = "+ str_to_date" => define(str_to_date::str_to_date, &[Text, Text, Any], By(str_to_date::result_type))
-        .least(2).pushed(V7, Scalar);
+        .least(2).pushed(Scalar);
     /// The time of day.
-    TimeOf = "time" => define(clock::time, &[Time], By(|call| SqlType::Time(call.time_digits(0)))).pushed(V7, Scalar);
+    TimeOf = "time" => define(clock::time, &[Time], By(|call| SqlType::Time(call.time_digits(0)))).pushed(Scalar);
     /// A DATETIME, with a time added.
     Timestamp = "timestamp" => define(
         clock::add_time,
         &[Date, Time],
         By(|call| SqlType::DateTime(call.date_digits(0).max(call.time_digits(1)))),
-    ).least(1).pushed(V7, Scalar);
+    ).least(1).pushed(Scalar);
     /// Adds a time.
-    AddTime = "addtime" => define(clock::add_time, &[Time, Time], By(clock::sum_type)).pushed(V7, Size::Bytes(32));
+    AddTime = "addtime" => define(clock::add_time, &[Time, Time], By(clock::sum_type)).pushed(Size::Bytes(32));
     /// Subtracts a time.
-    SubTime = "subtime" => define(clock::add_time, &[Time, Time], By(clock::sum_type)).pushed(V7, Size::Bytes(32));
+    SubTime = "subtime" => define(clock::add_time, &[Time, Time], By(clock::sum_type)).pushed(Size::Bytes(32));
     /// The difference of two times.
     TimeDiff = "timediff" => define(
         clock::time_diff,
         &[Time, Time],
         By(|call| SqlType::Time(call.time_digits(0).max(call.time_digits(1)))),
-    ).pushed(V7, Scalar);
+    ).pushed(Scalar);
     /// The whole seconds of a time.
-    TimeToSec = "time_to_sec" => define(clock::time_to_sec, &[Time], COUNT).pushed(V7, Scalar);
+    TimeToSec = "time_to_sec" => define(clock::time_to_sec, &[Time], COUNT).pushed(Scalar);
     /// The time of a number of seconds.
     SecToTime = "sec_to_time" => define(clock::sec_to_time, &[Count], By(|call| SqlType::Time(second_digits(call.types[0]))))
-        .pushed(V7, Scalar);
+        .pushed(Scalar);
     /// The time of hours, minutes and seconds.
     MakeTime = "maketime" => define(
         clock::make_time,
         &[Count, Count, Count],
         By(|call| SqlType::Time(second_digits(call.types[2]))),
-    ).pushed(V7, Scalar);
+    ).pushed(Scalar);
     /// Formats a time.
-    TimeFormat = "time_format" => define(clock::format_time, &[Time, Text], TEMPORAL).pushed(V7, Times(1, 7));
+    TimeFormat = "time_format" => define(clock::format_time, &[Time, Text], TEMPORAL).pushed(Times(1, 7));
     /// Converts between time zones. Nodes of different releases can have different rules, so only API nodes apply them.
     ConvertTz = "convert_tz" => define(zone::convert, &[Date, Text, Text], By(|call| SqlType::DateTime(call.date_digits(0))));
     /// The local time of an instant; see [`crate::expression::tree::Expr::from_utc`].
-    FromUtc = "+ from utc" => define(zone::shift, &[Any, Any], ZONED).pushed(V7, Size::Zoned);
+    FromUtc = "+ from utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
     /// The instant of a local time; see [`crate::expression::tree::Expr::to_utc`].
-    ToUtc = "+ to utc" => define(zone::shift, &[Any, Any], ZONED).pushed(V7, Size::Zoned);
+    ToUtc = "+ to utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
     /// A lower bound on the instants of a local time.
     ToUtcLower = "+ to utc lower" => define(zone::shift, &[Any, Any], ZONED);
     /// An upper bound on the instants of a local time.
@@ -428,20 +423,20 @@ functions! {
     // Digests, encryption and compression
 
     /// The CRC-32 checksum.
-    Crc32 = "crc32" => define(hash::crc32, &[Bytes], UNSIGNED).pushed(V7, Scalar);
+    Crc32 = "crc32" => define(hash::crc32, &[Bytes], UNSIGNED).pushed(Scalar);
     /// The MD5 digest.
-    Md5 = "md5" => define(hash::md5, &[Bytes], varchar(32)).pushed(V7, Times(0, 4));
+    Md5 = "md5" => define(hash::md5, &[Bytes], varchar(32)).pushed(Times(0, 4));
     /// The SHA-1 digest.
-    Sha1 = "sha1" | "sha" => define(hash::sha1, &[Bytes], varchar(40)).pushed(V7, Times(0, 4));
+    Sha1 = "sha1" | "sha" => define(hash::sha1, &[Bytes], varchar(40)).pushed(Times(0, 4));
     /// A SHA-2 digest of a number of bits.
-    Sha2 = "sha2" => define(hash::sha2, &[Bytes, Count], varchar(128)).pushed(V7, Times(0, 4));
+    Sha2 = "sha2" => define(hash::sha2, &[Bytes, Count], varchar(128)).pushed(Times(0, 4));
     /// Compresses with zlib.
     Compress = "compress" => define(hash::compress, &[Bytes], Returns::String(|call| call.bytes(0).saturating_mul(2).saturating_add(32)))
         .strings(Strings::Binary);
     /// Reverses COMPRESS.
     Uncompress = "uncompress" => define(hash::uncompress, &[Bytes], LONGBLOB);
     /// The length before COMPRESS.
-    UncompressedLength = "uncompressed_length" => define(hash::uncompressed_length, &[Bytes], BIGINT).pushed(V7, Scalar);
+    UncompressedLength = "uncompressed_length" => define(hash::uncompressed_length, &[Bytes], BIGINT).pushed(Scalar);
     /// Encrypts with AES.
     AesEncrypt = "aes_encrypt" => define(cipher::encrypt, &[Bytes, Bytes], Returns::String(|call| call.bytes(0).saturating_add(16)))
         .repeats(1).strings(Strings::Binary);
@@ -451,36 +446,36 @@ functions! {
     // Identifiers and addresses
 
     /// Whether a string is a UUID.
-    IsUuid = "is_uuid" => define(uuid::is_uuid, &[Text], Truth).pushed(V7, Scalar);
+    IsUuid = "is_uuid" => define(uuid::is_uuid, &[Text], Truth).pushed(Scalar);
     /// The bytes of a UUID.
     UuidToBin = "uuid_to_bin" => define(uuid::to_bin, &[Text, Count], Type(SqlType::Varbinary(16)))
-        .least(1).nulls(Nulls::First).pushed(V7, Size::Bytes(16));
+        .least(1).nulls(Nulls::First).pushed(Size::Bytes(16));
     /// The text of a UUID.
     BinToUuid = "bin_to_uuid" => define(uuid::from_bin, &[Bytes, Count], varchar(36))
-        .least(1).nulls(Nulls::First).pushed(V7, Size::Bytes(36));
+        .least(1).nulls(Nulls::First).pushed(Size::Bytes(36));
     /// The number of an IPv4 address.
-    InetAton = "inet_aton" => define(network::aton, &[Text], UNSIGNED).pushed(V7, Scalar);
+    InetAton = "inet_aton" => define(network::aton, &[Text], UNSIGNED).pushed(Scalar);
     /// The text of an IPv4 address.
-    InetNtoa = "inet_ntoa" => define(network::ntoa, &[Count], varchar(31)).pushed(V7, Size::Bytes(15));
+    InetNtoa = "inet_ntoa" => define(network::ntoa, &[Count], varchar(31)).pushed(Size::Bytes(15));
     /// The bytes of an IPv4 or IPv6 address.
-    Inet6Aton = "inet6_aton" => define(network::aton6, &[Text], Type(SqlType::Varbinary(16))).pushed(V7, Size::Bytes(16));
+    Inet6Aton = "inet6_aton" => define(network::aton6, &[Text], Type(SqlType::Varbinary(16))).pushed(Size::Bytes(16));
     /// The text of an IPv4 or IPv6 address.
-    Inet6Ntoa = "inet6_ntoa" => define(network::ntoa6, &[Any], varchar(39)).pushed(V7, Size::Bytes(39));
+    Inet6Ntoa = "inet6_ntoa" => define(network::ntoa6, &[Any], varchar(39)).pushed(Size::Bytes(39));
     /// Whether a string is an IPv4 address.
-    IsIpv4 = "is_ipv4" => define(network::is_address, &[Text], Truth).pushed(V7, Scalar);
+    IsIpv4 = "is_ipv4" => define(network::is_address, &[Text], Truth).pushed(Scalar);
     /// Whether a string is an IPv6 address.
-    IsIpv6 = "is_ipv6" => define(network::is_address, &[Text], Truth).pushed(V7, Scalar);
+    IsIpv6 = "is_ipv6" => define(network::is_address, &[Text], Truth).pushed(Scalar);
     /// Whether bytes are an IPv4-compatible IPv6 address.
-    IsIpv4Compat = "is_ipv4_compat" => define(network::is_address, &[Any], Truth).pushed(V7, Scalar);
+    IsIpv4Compat = "is_ipv4_compat" => define(network::is_address, &[Any], Truth).pushed(Scalar);
     /// Whether bytes are an IPv4-mapped IPv6 address.
-    IsIpv4Mapped = "is_ipv4_mapped" => define(network::is_address, &[Any], Truth).pushed(V7, Scalar);
+    IsIpv4Mapped = "is_ipv4_mapped" => define(network::is_address, &[Any], Truth).pushed(Scalar);
 
     // Random values. The first argument of a volatile function is the call's position in the statement.
 
     /// `RAND`, without a seed or with a constant one.
     Rand = "+ rand" => define(random::rand, &[Any, Count], DOUBLE).least(1).nulls(Nulls::Handled).volatile();
     /// `RAND` with a seed that depends on the row.
-    RandOf = "+ rand of" => define(random::rand_of, &[Count], DOUBLE).nulls(Nulls::Handled).pushed(V7, Scalar);
+    RandOf = "+ rand of" => define(random::rand_of, &[Count], DOUBLE).nulls(Nulls::Handled).pushed(Scalar);
     /// `RANDOM_BYTES`.
     RandomBytes = "+ random_bytes" => define(random::random_bytes, &[Any, Count], Type(SqlType::Varbinary(1024))).volatile();
     /// `SYSDATE`, in UTC. Its last argument is a NULL of its type.
@@ -493,9 +488,9 @@ functions! {
     // JSON
 
     /// Parses a string as JSON.
-    JsonOfText = "+ json of text" => define(json::create::from_text, &[Any, Any, Any], JSON).least(2).pushed(V7, Times(0, 6));
+    JsonOfText = "+ json of text" => define(json::create::from_text, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
     /// Converts a value to a JSON scalar.
-    JsonOfValue = "+ json of value" => define(json::create::from_value, &[Any, Any, Any], JSON).least(2).pushed(V7, Times(0, 6));
+    JsonOfValue = "+ json of value" => define(json::create::from_value, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
     /// One member for JSON_OBJECTAGG.
     JsonMember = "+ json member" => define(json::create::member, &[Text, JsonValue], LONGTEXT).nulls(Nulls::Handled);
     /// The result of JSON_ARRAYAGG.
@@ -512,29 +507,29 @@ functions! {
         json::create::quote,
         &[Any],
         Returns::String(|call| call.length(0).saturating_mul(6).saturating_add(2)),
-    ).strings(Strings::Json).pushed(V7, Times(0, 6));
+    ).strings(Strings::Json).pushed(Times(0, 6));
     /// The string in a JSON literal.
-    JsonUnquote = "json_unquote" => define(json::create::unquote, &[Any], PART).strings(Strings::Json).pushed(V7, Times(0, 1));
+    JsonUnquote = "json_unquote" => define(json::create::unquote, &[Any], PART).strings(Strings::Json).pushed(Times(0, 1));
     /// JSON_UNQUOTE of a document.
     JsonText = "+ json_unquote" => define(json::create::unquote_document, &[Json], LONGTEXT)
-        .strings(Strings::Json).pushed(V7, JsonPart);
+        .strings(Strings::Json).pushed(JsonPart);
     /// A document with indentation.
     JsonPretty = "json_pretty" => define(json::create::pretty, &[Json], LONGTEXT).strings(Strings::Json);
     /// Whether a value is valid JSON.
-    JsonValid = "json_valid" => define(json::create::is_valid, &[Any], Truth).pushed(V7, JsonPart);
+    JsonValid = "json_valid" => define(json::create::is_valid, &[Any], Truth).pushed(JsonPart);
     /// The values at paths: also `->`.
-    JsonExtract = "json_extract" => define(json::inspect::extract, &[Json, Text], JSON).repeats(1).pushed(V7, JsonPart);
+    JsonExtract = "json_extract" => define(json::inspect::extract, &[Json, Text], JSON).repeats(1).pushed(JsonPart);
     /// `JSON_VALUE`, with its clauses as arguments.
     JsonScalar = "+ json_value" => define(json::inspect::value, &[Any, Text, Any, Any, Any, Any, Any], By(json::inspect::value_type))
         .nulls(Nulls::First).strings(Strings::Json);
     /// The number of elements or members.
-    JsonLength = "json_length" => define(json::inspect::length, &[Json, Text], COUNT).least(1).pushed(V7, JsonPart);
+    JsonLength = "json_length" => define(json::inspect::length, &[Json, Text], COUNT).least(1).pushed(JsonPart);
     /// The names of an object's members.
-    JsonKeys = "json_keys" => define(json::inspect::keys, &[Json, Text], JSON).least(1).pushed(V7, JsonPart);
+    JsonKeys = "json_keys" => define(json::inspect::keys, &[Json, Text], JSON).least(1).pushed(JsonPart);
     /// The levels of a document.
-    JsonDepth = "json_depth" => define(json::inspect::depth, &[Json], COUNT).pushed(V7, JsonPart);
+    JsonDepth = "json_depth" => define(json::inspect::depth, &[Json], COUNT).pushed(JsonPart);
     /// The name of a value's type.
-    JsonType = "json_type" => define(json::inspect::type_name, &[Json], varchar(17)).strings(Strings::Json).pushed(V7, JsonPart);
+    JsonType = "json_type" => define(json::inspect::type_name, &[Json], varchar(17)).strings(Strings::Json).pushed(JsonPart);
     /// Whether a document contains another.
     JsonContains = "json_contains" => define(json::search::contains, &[Json, Json, Text], Truth).least(2);
     /// Whether a document has one or all of some paths.

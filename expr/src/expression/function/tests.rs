@@ -3,11 +3,7 @@
 use proptest::{prelude::*, sample::select};
 
 use super::*;
-use crate::{
-    error::codes,
-    expression::datum_type,
-    program::cost::{is_pushable, is_pushable_at},
-};
+use crate::{error::codes, expression::datum_type, program::cost::is_pushable};
 
 fn samples() -> Vec<Datum> {
     let texts = [
@@ -80,11 +76,7 @@ fn names_identify_functions() {
 }
 
 #[test]
-fn new_functions_wait_for_cluster_version_7() {
-    let of_column = |function| Expr::Call(function, vec![Expr::Column(0, SqlType::Varchar(10))]);
-    assert!(is_pushable_at(&of_column(Function::Upper), ClusterVersion::V5));
-    assert!(!is_pushable_at(&of_column(Function::Md5), ClusterVersion::V6));
-    assert!(is_pushable_at(&of_column(Function::Md5), ClusterVersion::V7));
+fn a_json_path_with_a_descent_is_not_pushed() {
     let extract = |path: &str| {
         Expr::Call(Function::JsonExtract, vec![Expr::Column(0, SqlType::Json), constant(path.into())])
     };

@@ -29,7 +29,7 @@ pub static ELEMENT: &NamedFunction =
 
 /// Parses a string. The other arguments are the number of the argument and the function that it is meant for.
 ///
-/// From cluster version 14 there can instead be one other argument, which is true for the text of a column and false for a value that
+/// There can instead be one other argument, which is true for the text of a column and false for a value that
 /// is about to be stored. The result is then the normal form, or the value itself if it has none.
 pub(in crate::expression) fn from_text(call: &Call<'_>) -> Result<Datum, SqlError> {
     if let [value, is_column] = call.values {

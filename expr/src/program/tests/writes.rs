@@ -52,8 +52,3 @@ fn the_expressions_of_one_write_share_a_cost_limit() {
     assert!(expressions.take_cost() > 0);
     assert_eq!(evaluated(), first);
 }
-
-#[test]
-fn older_workers_get_no_expressions() {
-    assert_eq!(RowExpressions::encode(&column(1), ClusterVersion::V14), None);
-}

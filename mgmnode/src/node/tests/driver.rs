@@ -119,7 +119,7 @@ impl Probe {
             let link = self.links.to_any(to).next().unwrap();
             if !reported.contains(&link) {
                 reported.push(link);
-                self.links.get_mut(link).unwrap().send_versioned(Kind::NodesRep, ClusterVersion::V11, config);
+                self.links.get_mut(link).unwrap().send_versioned(Kind::NodesRep, ClusterVersion::V24, config);
             }
         }
         added

@@ -232,30 +232,6 @@ fn a_removed_api_node_is_refused() {
 }
 
 #[test]
-fn changes_require_cluster_version_11() {
-    let mut driver = Driver::new(&cluster(1));
-    // Only the next release accepts programs of version 10.
-    driver.limit_version(driver.find(NodeId(1)).unwrap(), ClusterVersion::V11);
-    for name in ["11a", "12a"] {
-        let node = driver.data_node(life(name), [1]);
-        driver.limit_version(node, ClusterVersion::V10);
-    }
-    refused(&mut driver, add_management(), "requires cluster version 11");
-}
-
-#[test]
-fn optional_ports_require_cluster_version_12() {
-    let mut driver = Driver::new(&cluster(1));
-    driver.limit_version(driver.find(NodeId(1)).unwrap(), ClusterVersion::V12);
-    for name in ["11a", "12a"] {
-        let node = driver.data_node(life(name), [1]);
-        driver.limit_version(node, ClusterVersion::V11);
-    }
-    let location = Location { ports: [("http_port".into(), 4406)].into(), ..at("b") };
-    refused(&mut driver, add_api(None, location), "`http_port` requires cluster version 12");
-}
-
-#[test]
 fn optional_ports_are_enabled_inherited_and_disabled() {
     let set = |port| {
         NodeChange::Replace(NodeId(21), Location { ports: [("redis_port".into(), port)].into(), ..at("a") })
@@ -267,7 +243,7 @@ fn optional_ports_are_enabled_inherited_and_disabled() {
     let ports: Vec<_> = config.api_nodes.iter().map(|node| (node.redis_port, node.http_port)).collect();
     assert_eq!(ports, [(None, None), (Some(6380), None)]);
     assert!(set(6380).apply(&config).unwrap_err().contains("are both a:6380"));
-    assert_eq!(format::decode(&format::encode(ClusterVersion::V12, &config)), Ok(config.clone()));
+    assert_eq!(format::decode(&format::encode(ClusterVersion::V24, &config)), Ok(config.clone()));
     assert_eq!(read("t", &write(&config, |_| String::new())), Ok(config));
 }
 
@@ -303,7 +279,7 @@ fn names_are_stable_and_survive_files_and_encodings() {
     let config = ClusterConfig { version: 0, ..add_management().apply(&config).unwrap().config };
     let names: Vec<String> = config.nodes().map(|(.., name)| name).collect();
     assert_eq!(names, ["mgm1", "mgm2", "data3", "data4", "data5", "data6", "api1"]);
-    assert_eq!(format::decode(&format::encode(ClusterVersion::V11, &config)), Ok(config.clone()));
+    assert_eq!(format::decode(&format::encode(ClusterVersion::V24, &config)), Ok(config.clone()));
     let text = write(&config, |_| String::new());
     assert_eq!(read("t", &text), Ok(config));
     for (good, bad, expected) in [

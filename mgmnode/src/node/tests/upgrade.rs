@@ -1,6 +1,8 @@
 //! Mixed releases, and finalizing an upgrade.
 
-use raft::eraftpb::Entry;
+use std::collections::BTreeSet;
+
+use raft::eraftpb::{Entry, HardState};
 use twofold_proto::sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings};
 use twofold_proto::{Durability, collation::Collation, format::ClusterVersion};
 
@@ -19,27 +21,15 @@ fn connect(driver: &mut Driver, name: &str, worker: WorkerId, supported: Cluster
 
 /// A cluster at the old version in which every node runs the new release. Also returns the API node.
 fn upgraded() -> (Driver, ClusterConfig, usize) {
-    upgraded_from(OLD)
-}
-
-fn upgraded_from(version: ClusterVersion) -> (Driver, ClusterConfig, usize) {
     let config = cluster(3);
     let mut driver = Driver::new(&config);
-    // Only the next release accepts a program of `version`.
-    let next = ClusterVersion(version.0 + 1);
-    (1..=3).for_each(|id| driver.limit_version(driver.find(NodeId(id)).unwrap(), next));
-    let old = connect(&mut driver, "21a", WorkerId(0), version);
-    let data @ [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
-    data.into_iter().for_each(|process| driver.limit_version(process, next));
+    let old = connect(&mut driver, "21a", WorkerId(0), OLD);
+    let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
+
     driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
     driver.end(old);
-    if next < NEW {
-        data.into_iter().for_each(|process| driver.limit_version(process, NEW));
-        (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
-        driver.run(2000);
-    }
     let api = connect(&mut driver, "21b", WorkerId(0), NEW);
-    assert_eq!(versions(&driver), [version; 3]);
+    assert_eq!(versions(&driver), [OLD; 3]);
     (driver, config, api)
 }
 
@@ -106,27 +96,10 @@ fn old_programs_are_refused_afterwards_except_angels() {
 }
 
 #[test]
-fn new_collations_wait_for_the_cluster_version() {
-    collation_waits(ClusterVersion::V3, Collation::PaddedBinary);
-    collation_waits(ClusterVersion::V6, Collation::UnicodeCi);
-    collation_waits(ClusterVersion::V21, Collation::AsCs);
-}
-
-#[test]
-fn a_table_with_a_reserved_name_prevents_finalizing() {
-    let (mut driver, _, api) = upgraded_from(ClusterVersion::V7);
-    let name = twofold_proto::hidden::hidden_name(1, 1);
-    driver.run(2000);
-    driver.change(api, 1, CatalogChange::CreateTable(table(&name)));
-    assert!(finalize(&mut driver).unwrap_err().contains(&name));
-    driver.change(api, 2, CatalogChange::DropTable(name));
-    assert_eq!(finalize(&mut driver), Ok(NEW));
-}
-
-fn collation_waits(version: ClusterVersion, collation: Collation) {
-    let (mut driver, _, api) = upgraded_from(version);
+fn a_new_collation_waits_for_the_cluster_version() {
+    let (mut driver, _, api) = upgraded();
     let column =
-        Column::new("padded", ColumnType::Text { max_chars: 9 }).nullable().with_collation(collation);
+        Column::new("padded", ColumnType::Text { max_chars: 9 }).nullable().with_collation(Collation::AiCi);
     let mut with_column = table("u");
     with_column.columns.push(column.clone());
     let mut request = 0;
@@ -198,7 +171,7 @@ fn an_unreadable_stored_entry_prevents_the_start() {
     }
 }
 
-fn with_version_6_settings(config: ClusterConfig) -> ClusterConfig {
+fn with_other_settings(config: ClusterConfig) -> ClusterConfig {
     ClusterConfig {
         transaction_memory: 3 << 20,
         snapshot_memory: 2 << 20,
@@ -209,7 +182,7 @@ fn with_version_6_settings(config: ClusterConfig) -> ClusterConfig {
 
 #[test]
 fn a_new_cluster_applies_the_newest_settings_of_its_file() {
-    let file = with_version_6_settings(cluster(3));
+    let file = with_other_settings(cluster(3));
     let mut driver = Driver::new(&file);
     let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
     driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
@@ -220,7 +193,7 @@ fn a_new_cluster_applies_the_newest_settings_of_its_file() {
 
 #[test]
 fn memory_durability_waits_for_cluster_version_25() {
-    let (mut driver, config, api) = upgraded_from(ClusterVersion::V24);
+    let (mut driver, config, api) = upgraded();
     let file = ClusterConfig { durability: Durability::Memory, ..config };
     (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
     driver.run(4000);
@@ -240,36 +213,9 @@ fn memory_durability_waits_for_cluster_version_25() {
 }
 
 #[test]
-fn new_settings_wait_for_the_cluster_version() {
-    let (mut driver, config, api) = upgraded_from(ClusterVersion::V5);
-    let set = |driver: &mut Driver| {
-        let command = AdminCommand::Set { key: "snapshot_memory".into(), value: Some("2MiB".into()) };
-        driver.ask(driver.leader().unwrap(), command)
-    };
-    let file = with_version_6_settings(config);
-    (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
-    driver.run(4000);
-    let refused = set(&mut driver);
-    let expected = "the setting `snapshot_memory` requires cluster version 6";
-    assert!(
-        matches!(&refused, AdminReply::Refused(error) if error.text.starts_with(expected)),
-        "{refused:?}"
-    );
-    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
-    let expected = "was rejected: the setting `transaction_memory` requires cluster version 6";
-    assert!(format!("{log:?}").contains(expected), "{log:?}");
-    assert!(!driver.probe_ref(api).config().unwrap().snapshot_repeatable_read);
-
-    assert_eq!(finalize(&mut driver), Ok(NEW));
-    let published = driver.probe_ref(api).config().unwrap();
-    assert_eq!(published, ClusterConfig { version: published.version, ..file });
-    assert!(matches!(set(&mut driver), AdminReply::Text(_)));
-}
-
-#[test]
 fn an_upgraded_cluster_keeps_its_profile_and_gets_the_rules_of_mysql() {
     for profile in [SqlProfile::Twofold, SqlProfile::Innodb] {
-        let (mut driver, config, _) = upgraded_from(ClusterVersion::V24);
+        let (mut driver, config, _) = upgraded();
         driver.file_sql =
             SqlSettings { profile, is_explicit: profile == SqlProfile::Innodb, ..SqlSettings::default() };
         (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
@@ -292,18 +238,12 @@ fn an_upgraded_cluster_keeps_its_profile_and_gets_the_rules_of_mysql() {
 }
 
 #[test]
-fn the_profile_of_a_file_waits_for_the_cluster_version() {
-    let (mut driver, config, _) = upgraded_from(ClusterVersion::V13);
+fn a_profile_that_was_set_outlives_its_leader() {
+    let (mut driver, config, _) = upgraded();
     let profiles = |driver: &Driver| [1, 2, 3].map(|id| driver.node(id).sql_settings().profile);
     driver.file_sql =
         SqlSettings { profile: SqlProfile::Innodb, is_explicit: true, ..SqlSettings::default() };
     (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
-    driver.run(4000);
-    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
-    let expected = "was rejected: the setting `sql_profile` requires cluster version 14";
-    assert!(format!("{log:?}").contains(expected), "{log:?}");
-    assert_eq!(profiles(&driver), [SqlProfile::Twofold; 3]);
-
     assert_eq!(finalize(&mut driver), Ok(NEW));
     assert_eq!(profiles(&driver), [SqlProfile::Innodb; 3]);
 
@@ -328,15 +268,102 @@ fn optional_ports_are_published_before_the_first_view() {
     assert_eq!(driver.probe_ref(api).config().unwrap().api_nodes, file.api_nodes);
 }
 
+/// The management nodes of a stopped cluster of this version that has this table, started with this release.
+fn unmigrated(name: &str, version: ClusterVersion) -> (Driver, ClusterConfig) {
+    let (mut driver, config, api) = upgraded();
+    driver.run(2000);
+    driver.change(api, 1, CatalogChange::CreateTable(table(name)));
+    driver.run(500);
+    let mut stored = driver.stored.clone();
+    for bytes in stored.values_mut().flat_map(|stored| stored.entries.values_mut()) {
+        let mut entry: Entry = protobuf::Message::parse_from_bytes(bytes).unwrap();
+        if let Ok(proposal) = format::decode::<Proposal>(&entry.data) {
+            entry.data = format::encode(version, &proposal).into();
+        }
+        *bytes = encode(&entry);
+    }
+    // A later write records the commit index.
+    for stored in stored.values_mut() {
+        let mut state: HardState =
+            protobuf::Message::parse_from_bytes(stored.hard_state.as_ref().unwrap()).unwrap();
+        state.commit = *stored.entries.keys().last().unwrap();
+        stored.hard_state = Some(encode(&state));
+    }
+    let mut driver = Driver::new(&config);
+    (1..=3).for_each(|id| driver.kill(id));
+    driver.stored = stored;
+    (1..=3).for_each(|id| driver.start(&config, NodeId(id)));
+    (driver, config)
+}
+
+/// Lets these nodes announce themselves, and asks the leader or else the first management node to finalize.
+fn try_migrate(driver: &mut Driver, nodes: &[&str]) -> AdminReply {
+    let probes: Vec<usize> = nodes.iter().map(|name| connect(driver, name, WorkerId::ASIDE, NEW)).collect();
+    let reply = driver.ask(driver.leader().unwrap_or(1), AdminCommand::Finalize);
+    probes.into_iter().for_each(|probe| driver.end(probe));
+    reply
+}
+
+const ALL_NODES: &[&str] = &["11x", "12x", "21x"];
+
 #[test]
-fn optional_ports_in_a_file_wait_for_the_cluster_version() {
-    let (mut driver, mut file, api) = upgraded_from(ClusterVersion::V11);
-    file.api_nodes[0].redis_port = Some(6379);
-    (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
-    driver.run(4000);
-    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
-    assert!(format!("{log:?}").contains("`redis_port` requires cluster version 12"), "{log:?}");
-    assert_eq!(versions(&driver), [ClusterVersion::V11; 3]);
-    assert_eq!(finalize(&mut driver), Ok(NEW));
-    assert_eq!(driver.probe_ref(api).config().unwrap().api_nodes, file.api_nodes);
+fn an_older_cluster_writes_and_serves_nothing_until_its_checks_pass() {
+    let (mut driver, _) = unmigrated("t", ClusterVersion(13));
+    let before = driver.stored.clone();
+    driver.run(10_000);
+    for (name, worker, supported) in [("11b", WorkerId::NODE, OLD), ("0a", WorkerId(0), NEW)] {
+        let refused = connect(&mut driver, name, worker, supported);
+        let probe = driver.probe_ref(refused);
+        assert!(probe.refused[0].contains("run `twofold upgrade finalize`") && probe.received.is_empty());
+        driver.end(refused);
+    }
+    let refusal = format!("{:?}", try_migrate(&mut driver, &["12x"]));
+    assert!(refusal.contains("data1 runs an older release, api1 is not connected"), "{refusal}");
+    let set = AdminCommand::Set { key: "lease_ms".into(), value: Some("400".into()) };
+    assert!(
+        matches!(driver.ask(1, set), AdminReply::Refused(error) if error.text.contains("has version 13"))
+    );
+    driver.run(10_000);
+    assert_eq!((driver.leader(), driver.node(1).versions().active), (None, ClusterVersion(13)));
+    assert!(driver.stored == before);
+}
+
+#[test]
+fn a_migration_survives_a_kill_at_any_point() {
+    let mut outcomes = BTreeSet::new();
+    for (millis, victims) in (0..12).flat_map(|step| [(step, 1..=1), (step, 1..=3)]) {
+        let (mut driver, config) = unmigrated("t", ClusterVersion(13));
+        driver.run(500);
+        assert!(
+            matches!(try_migrate(&mut driver, ALL_NODES), AdminReply::Refused(error) if error.code == ErrorCode::NoLeader)
+        );
+        if millis > 0 {
+            driver.until("a leader", |driver| driver.leader().is_some());
+            let probes: Vec<usize> =
+                ALL_NODES.iter().map(|name| connect(&mut driver, name, WorkerId::ASIDE, NEW)).collect();
+            probes.into_iter().for_each(|probe| driver.end(probe));
+            let leader = driver.find(NodeId(driver.leader().unwrap())).unwrap();
+            driver.input(leader, Input::Admin { request: 99, command: AdminCommand::Finalize });
+            driver.run((1 << (millis - 1)) / 2);
+        }
+        victims.for_each(|id| restart(&mut driver, &config, id, NEW));
+        driver.run(4000);
+        outcomes.insert(driver.node(1).versions().active);
+        for _ in 0..2 {
+            driver.replies.clear();
+            try_migrate(&mut driver, ALL_NODES);
+            driver.run(4000);
+        }
+        assert_eq!(versions(&driver), [NEW; 3], "after {millis} steps");
+        assert!(driver.management().all(|node| node.register().definitions().table("t").is_some()));
+    }
+    assert_eq!(outcomes, [ClusterVersion(13), NEW].into());
+}
+
+#[test]
+fn a_table_with_a_reserved_name_prevents_the_migration() {
+    let name = twofold_proto::hidden::hidden_name(1, 1);
+    let (mut driver, _) = unmigrated(&name, ClusterVersion(7));
+    driver.run(500);
+    assert!(format!("{:?}", try_migrate(&mut driver, ALL_NODES)).contains(&name));
 }

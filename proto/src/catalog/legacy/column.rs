@@ -150,9 +150,4 @@ impl Column {
     pub fn with_collation(self, collation: Collation) -> Column {
         ColumnDef { collation, ..ColumnDef::from_stored(&self) }.to_stored()
     }
-
-    /// Whether nodes before cluster version 8 would misread its declaration.
-    pub(crate) fn has_annotations(&self) -> bool {
-        annotations(&self.declared).next().is_some()
-    }
 }

@@ -38,7 +38,7 @@ fn check_fixture_data(cluster: &Cluster) {
     eventually(|| (!cluster.twofold(&login).status.success()).then(|| "ann cannot log in".into()));
     for part in ["", "-views", "-large", "-constraints", "-programs"] {
         // The later fixture shows views in MySQL's canonical form.
-        let release = if part == "-views" { "0.1.3" } else { "version-9" };
+        let release = if part == "-views" { "0.1.3" } else { "expected-restore" };
         let expected = fs::read_to_string(fixture(&format!("{release}/expected{part}.txt"))).unwrap();
         assert_eq!(run_script(cluster, &format!("check{part}")), expected, "check{part}.sql");
     }

@@ -23,7 +23,27 @@ fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(file)
 }
 
+/// Starts a fixture, and finalizes it if its version is too old to serve.
 pub fn open(release: &str) -> Cluster {
+    let cluster = unpack(release);
+    cluster.done(&["start"]);
+    if versions(&cluster)[0] < ClusterVersion::OLDEST.0.into() {
+        finalize(&cluster);
+    }
+    cluster
+}
+
+fn finalize(cluster: &Cluster) {
+    let finalized = text(&cluster.twofold(&["upgrade", "finalize"]));
+    assert_eq!(finalized, format!("upgrade finalized: the cluster version is now {NEWEST}\n"));
+    cluster.wait();
+    eventually(|| {
+        Some(sql(cluster, "SELECT 1 FROM mysql.user LIMIT 0"))
+            .filter(|error| error.contains("ERROR") || error.contains("twofold:"))
+    });
+}
+
+fn unpack(release: &str) -> Cluster {
     // The first start only writes a configuration with free ports.
     let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
     cluster.done(&["stop"]);
@@ -37,7 +57,6 @@ pub fn open(release: &str) -> Cluster {
     let unpacked =
         run(Command::new("tar").arg("-xzf").arg(fixture(release, "data.tar.gz")).current_dir(cluster.dir()));
     assert!(unpacked.status.success(), "{}", text(&unpacked));
-    cluster.done(&["start"]);
     cluster
 }
 
@@ -79,22 +98,52 @@ const NEWEST: u64 = ClusterVersion::NEWEST.0 as u64;
 const PADDED: &str = "CREATE TABLE d.padded (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY); INSERT INTO d.padded VALUES ('a ')";
 
 #[test]
-fn data_of_release_0_1_0_keeps_its_meaning_and_format() {
-    let cluster = open("0.1.0");
-    check(&cluster, "0.1.0");
-    assert_eq!(versions(&cluster), [3, NEWEST]);
-    let refusal = sql(&cluster, PADDED);
-    assert!(refusal.contains("twofold upgrade finalize"), "{refusal}");
+fn data_of_release_0_1_0_is_unchanged_until_finalizing() {
+    check_waits(&unpack("0.1.0"), 3);
+}
+
+/// Starts an unpacked fixture below the oldest running version, and checks that it serves nothing and changes no file.
+fn check_waits(cluster: &Cluster, version: u64) {
+    let stored = || {
+        ["mgm1", "data1", "data2"].map(|node| {
+            let mut files = contents(&cluster.file(node));
+            files.retain(|path, _| !path.ends_with("angel.lock"));
+            files
+        })
+    };
+    let before = stored();
+    let started = text(&cluster.command(&["start"]));
+    assert!(started.contains("run `twofold upgrade finalize`"), "{started}");
+    assert_eq!(versions(cluster), [version, NEWEST]);
+    let status = cluster.twofold(&["status"]);
+    assert!(
+        !status.status.success() && text(&status).contains("twofold upgrade finalize"),
+        "{}",
+        text(&status)
+    );
+    assert!(!cluster.twofold(&["sql", "-e", "SELECT 1"]).status.success());
+
+    cluster.done(&["kill", "data2", "--host"]);
+    eventually(|| {
+        let status = text(&cluster.twofold(&["upgrade", "status"]));
+        (!status.contains("data2 is not connected")).then_some(status)
+    });
+    assert!(text(&cluster.twofold(&["upgrade", "finalize"])).contains("data2 is not connected"));
     cluster.done(&["stop"]);
-    assert_eq!(["data1", "data2"].map(|node| manifest(&cluster, node).1), [ClusterVersion::V3; 2]);
-    assert!(!cluster.file("mgm1/register/format").exists());
+    let after = stored();
+    let changed: Vec<_> = before
+        .iter()
+        .zip(&after)
+        .flat_map(|(old, new)| {
+            old.keys().chain(new.keys()).filter(move |path| old.get(*path) != new.get(*path))
+        })
+        .collect();
+    assert!(changed.is_empty(), "{changed:?}");
 }
 
 #[test]
 fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
     let cluster = open("0.1.0");
-    let finalized = text(&cluster.twofold(&["upgrade", "finalize"]));
-    assert_eq!(finalized, format!("upgrade finalized: the cluster version is now {NEWEST}\n"));
     for node in ["mgm1", "data1", "data2"] {
         cluster.done(&["kill", node]);
     }
@@ -128,10 +177,38 @@ pub fn check_parts(cluster: &Cluster, release: &str, parts: &[&str]) {
     }
 }
 
-/// Finalizes and restarts the opened fixture of a release from 0.1.1 on, and checks what all those fixtures contain.
-fn upgrade_release(cluster: Cluster, release: &str, cluster_version: u64) -> Cluster {
-    assert_eq!(versions(&cluster), [cluster_version, NEWEST]);
-    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
+/// Checks that a fixture below the oldest running version waits, and then finalizes it.
+fn migrated(release: &str, cluster_version: u64) -> Cluster {
+    let cluster = unpack(release);
+    check_waits(&cluster, cluster_version);
+    cluster.done(&["start"]);
+    finalize(&cluster);
+    cluster
+}
+
+/// Resumes a change stream from a position that the release returned.
+fn check_stream(cluster: &Cluster, release: &str) {
+    let token = fs::read_to_string(fixture(release, "token.txt")).unwrap();
+    let mut follower = Follower::start(cluster, &["api1"], &["--database", "sites", "--after", token.trim()]);
+    let lines = follower.until(|line| line["key"]["name"] == "last");
+    let changes =
+        lines.iter().map(|line| format!("{} {} {}", line["type"], line["key"]["name"], line["row"]["count"]));
+    let expected = [
+        r#""write" "Émile" 1"#,
+        r#""write" "Émile" 2"#,
+        r#""schema" null null"#,
+        r#""delete" "Émile" null"#,
+        r#""schema" null null"#,
+        r#""write" "last" 3"#,
+    ];
+    assert_eq!(changes.collect::<Vec<_>>(), expected);
+}
+
+/// Restarts the finalized fixture of a release from 0.1.1 on, and checks what all those fixtures contain.
+fn upgrade_release(cluster: Cluster, release: &str) -> Cluster {
+    if fixture(release, "token.txt").exists() {
+        check_stream(&cluster, release);
+    }
     cluster.done(&["stop"]);
     cluster.done(&["start"]);
     assert_eq!(versions(&cluster), [NEWEST, NEWEST]);
@@ -147,14 +224,15 @@ fn upgrade_release(cluster: Cluster, release: &str, cluster_version: u64) -> Clu
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn data_of_release_0_1_1_survives_finalizing_and_a_restart() {
-    upgrade_release(open("0.1.1"), "0.1.1", 13);
+    upgrade_release(migrated("0.1.1", 13), "0.1.1");
 }
 
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn data_of_release_0_1_2_survives_finalizing_and_a_restart() {
-    let cluster = upgrade_release(open("0.1.2"), "0.1.2", 22);
+    let cluster = upgrade_release(migrated("0.1.2", 22), "0.1.2");
     check_parts(&cluster, "0.1.2", &["search", "accents"]);
+    check_binary_log(&cluster, "0.1.2");
     check_redis_streams(&cluster);
 }
 
@@ -165,7 +243,9 @@ fn data_of_release_0_1_3_survives_finalizing_and_a_restart() {
     check_parts(&cluster, "0.1.3", &["dropped"]);
     check_rankings(&cluster);
 
-    let cluster = upgrade_release(cluster, "0.1.3", 24);
+    assert_eq!(versions(&cluster), [24, NEWEST]);
+    finalize(&cluster);
+    let cluster = upgrade_release(cluster, "0.1.3");
     check_parts(&cluster, "0.1.3", &["search", "accents", "partitions", "dropped"]);
     check_redis_streams(&cluster);
     check_rankings(&cluster);
@@ -200,8 +280,7 @@ pub fn check_writes_after_dropped_columns(cluster: &Cluster) {
 fn data_of_release_0_1_0_can_be_backed_up_after_finalizing() {
     let source = open("0.1.0");
     let archive = source.file("archive");
-    Backups::new(&source, &archive).refuses("create", "twofold upgrade finalize");
-    assert!(source.twofold(&["upgrade", "finalize"]).status.success());
+
     Backups::new(&source, &archive).run("create");
 
     let target = Cluster::start(ONE_NODE);
@@ -211,96 +290,10 @@ fn data_of_release_0_1_0_can_be_backed_up_after_finalizing() {
     check(&target, "0.1.0");
 }
 
-#[test]
-fn data_of_cluster_version_4_keeps_its_meaning() {
-    let cluster = open("version-4");
-    assert_eq!(versions(&cluster), [4, NEWEST]);
-    check(&cluster, "version-4");
-}
-
-#[test]
-fn data_of_cluster_version_4_survives_finalizing() {
-    let cluster = open("version-4");
-    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
-    cluster.done(&["stop"]);
-    cluster.done(&["start"]);
-    assert_eq!(versions(&cluster), [NEWEST; 2]);
-    check(&cluster, "version-4");
-}
-
-#[test]
-fn data_and_views_of_cluster_version_5_keep_their_meaning() {
-    let cluster = open("version-5");
-    assert_eq!(versions(&cluster), [5, NEWEST]);
-    check(&cluster, "version-5");
-    check_parts(&cluster, "version-5", &["views"]);
-}
-
-#[test]
-fn truncated_tables_and_settings_of_cluster_version_6_are_kept() {
-    let cluster = open("version-6");
-    assert_eq!(versions(&cluster), [6, NEWEST]);
-    check(&cluster, "version-6");
-    check_parts(&cluster, "version-6", &["transactions"]);
-}
-
-#[test]
-fn large_values_and_collations_of_cluster_version_7_are_kept() {
-    let cluster = open("version-7");
-    assert_eq!(versions(&cluster), [7, NEWEST]);
-    check(&cluster, "version-7");
-    check_parts(&cluster, "version-7", &["large"]);
-}
-
-#[test]
-fn constraints_and_definitions_of_cluster_version_8_are_kept() {
-    let cluster = open("version-8");
-    assert_eq!(versions(&cluster), [8, NEWEST]);
-    check(&cluster, "version-8");
-    let read = |path| fs::read_to_string(path).unwrap();
-    let rows = sql(&cluster, &read(fixture("sql", "check-constraints.sql")));
-    // That release reported the storage engine under its other name.
-    let expected = read(fixture("version-8", "expected-constraints.txt"));
-    assert_eq!(rows, expected.replace("ENGINE=twofold", "ENGINE=InnoDB"));
-}
-
-#[test]
-fn programs_and_grants_of_cluster_version_9_are_kept() {
-    let cluster = open("version-9");
-    assert_eq!(versions(&cluster), [9, NEWEST]);
-    check(&cluster, "version-9");
-    check_parts(&cluster, "version-9", &["programs"]);
-}
-
-#[test]
-fn a_stream_of_cluster_version_10_resumes() {
-    let cluster = open("version-10");
-    assert_eq!(versions(&cluster), [10, NEWEST]);
-    check(&cluster, "version-10");
-    let token = fs::read_to_string(fixture("version-10", "token.txt")).unwrap();
-    let mut follower =
-        Follower::start(&cluster, &["api1"], &["--database", "sites", "--after", token.trim()]);
-    let lines = follower.until(|line| line["key"]["name"] == "last");
-    let changes =
-        lines.iter().map(|line| format!("{} {} {}", line["type"], line["key"]["name"], line["row"]["count"]));
-    let expected = [
-        r#""write" "Émile" 1"#,
-        r#""write" "Émile" 2"#,
-        r#""schema" null null"#,
-        r#""delete" "Émile" null"#,
-        r#""schema" null null"#,
-        r#""write" "last" 3"#,
-    ];
-    assert_eq!(changes.collect::<Vec<_>>(), expected);
-    let refusal = sql(&cluster, "TRUNCATE sites.visits");
-    assert!(refusal.contains("active-active"), "{refusal}");
-}
-
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn a_paused_move_of_cluster_version_11_resumes() {
-    let cluster = open("version-11");
-    assert_eq!(versions(&cluster), [11, NEWEST]);
+    let cluster = migrated("version-11", 11);
     assert!(cluster.twofold(&["rebalance", "resume"]).status.success());
     assert!(cluster.twofold(&["rebalance", "rate", "auto"]).status.success());
     assert!(cluster.twofold(&["rebalance", "wait"]).status.success());
@@ -415,114 +408,33 @@ pub fn check_writes_to_rankings(cluster: &Cluster) {
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn redis_values_of_cluster_version_12_are_kept() {
-    let cluster = open("version-12");
-    assert_eq!(versions(&cluster), [12, NEWEST]);
+    let cluster = migrated("version-12", 12);
     check_redis_values(&cluster);
-    let refusal = redis(&cluster, "XADD stream * field value\r\n");
-    assert!(refusal.contains("requires cluster version 19"), "{refusal}");
     assert!(sql(&cluster, "SHOW CREATE TABLE redis.db0").contains("EVICT_LRU"));
     check(&cluster, "version-12");
-
-    let convert = "ALTER TABLE twofold.memcached STORAGE DISK";
-    assert!(sql(&cluster, convert).contains("a disk table requires cluster version 13"));
-    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
-    eventually(|| Some(sql(&cluster, convert)).filter(|error| !error.is_empty()));
 }
 
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
 fn cold_rows_of_cluster_version_13_are_kept() {
-    let cluster = open("version-13");
-    assert_eq!(versions(&cluster), [13, NEWEST]);
+    let cluster = migrated("version-13", 13);
     check_parts(&cluster, "version-13", &["disk"]);
     let from_old_files = "SELECT SUM(read_bytes) > SUM(written_bytes) AS old FROM twofold.disk_tables";
     assert_eq!(sql(&cluster, from_old_files), "old\n1\n");
     check(&cluster, "version-13");
-
-    let set_profile = || text(&cluster.twofold(&["config", "set", "sql_profile", "innodb"]));
-    assert!(set_profile().contains("the setting `sql_profile` requires cluster version 14"));
-    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
-    assert!(set_profile().starts_with(r#"sql_profile changed from "twofold" to "innodb""#));
 }
 
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_profile_of_cluster_version_14_is_kept() {
-    let cluster = open("version-14");
-    assert_eq!(versions(&cluster), [14, NEWEST]);
-    let query = "SELECT @@sql_profile AS profile, @@transaction_isolation AS level, d FROM twofold.docs";
-    assert_eq!(sql(&cluster, query), "profile\tlevel\td\ninnodb\tREPEATABLE-READ\t[1, 2.5]\n");
-    check(&cluster, "version-14");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_catalog_log_of_cluster_version_15_is_kept() {
-    let cluster = open("version-15");
-    assert_eq!(versions(&cluster), [15, NEWEST]);
-    assert_eq!(sql(&cluster, "SELECT id FROM twofold.appended"), "id\n15\n");
-    check(&cluster, "version-15");
-
-    // Only a rebuild of the metadata store depends on the data nodes' catalogs, so this reads them directly.
-    let stored = tempfile::tempdir().unwrap();
-    let archive = fixture("version-15", "data.tar.gz");
-    assert!(run(Command::new("tar").arg("-xzf").arg(archive).current_dir(stored.path())).status.success());
-    let read = |name: &str| fs::read(stored.path().join("data1").join(name)).unwrap();
-    let mut catalog = Definitions::from(&Manifest::decode(&read("manifest")).unwrap().catalog);
-    assert!(catalog.table("appended").is_none());
-    Base::of(&read("manifest")).replay(&read("catalog-log"), &mut catalog).unwrap();
-    assert!(catalog.table("appended").is_some());
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_incremental_checkpoints_of_cluster_version_16_are_kept() {
-    let cluster = open("version-16");
-    assert_eq!(versions(&cluster), [16, NEWEST]);
-    let manifest = Manifest::decode(&fs::read(cluster.file("data1").join("manifest")).unwrap()).unwrap();
-    assert!(manifest.checkpoints.len() > 4, "its only worker has a chain: {:?}", manifest.checkpoints);
-    let rows = sql(&cluster, "SELECT COUNT(*) AS n, SUM(v = 'd') AS changed FROM twofold.chained");
-    assert_eq!(rows, "n\tchanged\n180\t20\n");
-    check(&cluster, "version-16");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_global_index_and_the_added_replica_of_cluster_version_17_are_kept() {
-    let cluster = open("version-17");
-    assert_eq!(versions(&cluster), [17, NEWEST]);
-    let lookup = "SELECT id FROM twofold.tagged WHERE tag = 'RED'";
-    assert!(sql(&cluster, &format!("EXPLAIN {lookup}")).contains("Using global index"));
-    assert_eq!(sql(&cluster, lookup), "id\n1\n3\n");
-    assert!(text(&cluster.twofold(&["show"])).contains("2 replicas"));
-    check(&cluster, "version-17");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_binary_log_of_cluster_version_18_continues() {
-    let cluster = open("version-18");
-    assert_eq!(versions(&cluster), [18, NEWEST]);
+/// The binary log continues from the position that the release reported.
+fn check_binary_log(cluster: &Cluster, release: &str) {
     let gtids = |status: &str| {
         let (uuid, last) = status.trim().rsplit('\t').next().unwrap().split_once(":1").unwrap();
         (uuid.to_owned(), last.trim_start_matches('-').parse().unwrap_or(1))
     };
-    let (uuid, recorded) = gtids(&fs::read_to_string(fixture("version-18", "binlog.txt")).unwrap());
-    // CREATE DATABASE IF NOT EXISTS, a table and its row follow that position, and nothing is logged twice.
-    assert_eq!(gtids(&sql(&cluster, "SHOW BINARY LOG STATUS")), (uuid.clone(), recorded + 3));
-    sql(&cluster, "UPDATE twofold.appended SET id = 18");
-    assert_eq!(gtids(&sql(&cluster, "SHOW BINARY LOG STATUS")), (uuid, recorded + 4));
-    check(&cluster, "version-18");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn streams_and_expiring_fields_of_cluster_version_19_are_kept() {
-    let cluster = open("version-19");
-    assert_eq!(versions(&cluster), [19, NEWEST]);
-    check_redis_streams(&cluster);
-    assert!(redis(&cluster, "CONFIG GET notify-keyspace-events\r\n").ends_with("\nAKE\r\n"));
-    check(&cluster, "version-19");
+    let (uuid, recorded) = gtids(&fs::read_to_string(fixture(release, "binlog.txt")).unwrap());
+    let (same, last) = gtids(&sql(cluster, "SHOW BINARY LOG STATUS"));
+    assert!(same == uuid && last >= recorded, "{same}:{last}");
+    sql(cluster, "UPDATE twofold.appended SET id = 18");
+    assert_eq!(gtids(&sql(cluster, "SHOW BINARY LOG STATUS")), (uuid, last + 1));
 }
 
 /// Checks the streams, expiring fields and HyperLogLogs that `fixtures/redis.lua` wrote.
@@ -549,37 +461,10 @@ pub fn check_redis_streams(cluster: &Cluster) {
 
 /// The fixture has fixed ports, so only this test may open it.
 #[test]
-fn data_of_cluster_version_20_keeps_its_meaning() {
-    let cluster = open("version-20");
-    assert_eq!(versions(&cluster), [20, NEWEST]);
-    check(&cluster, "version-20");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_search_indexes_and_roles_of_cluster_version_21_are_kept() {
-    let cluster = open("version-21");
-    assert_eq!(versions(&cluster), [21, NEWEST]);
-    check_parts(&cluster, "version-21", &["search"]);
-    check(&cluster, "version-21");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
 fn the_accent_sensitive_keys_of_cluster_version_22_are_found() {
-    let cluster = open("version-22");
-    assert_eq!(versions(&cluster), [22, NEWEST]);
+    let cluster = migrated("version-22", 22);
     check_parts(&cluster, "version-22", &["accents"]);
     check(&cluster, "version-22");
-}
-
-/// The fixture has fixed ports, so only this test may open it.
-#[test]
-fn the_partitions_of_cluster_version_23_are_kept() {
-    let cluster = open("version-23");
-    assert_eq!(versions(&cluster), [23, NEWEST]);
-    check_parts(&cluster, "version-23", &["partitions"]);
-    check(&cluster, "version-23");
 }
 
 /// The fixture has fixed ports, so only this test may open it.

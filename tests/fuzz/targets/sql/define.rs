@@ -41,7 +41,6 @@ impl Database {
                 settle_default(&mut alteration.new, session.database_collation);
                 alteration.plan_constraints(Scope { session, tables: &tables })?;
                 alteration.choose_method()?;
-                alteration.steps()?;
                 self.put(alteration.new);
             }
             Define::CreateView { view, .. } => _ = self.views.insert(view.name.clone(), Arc::new(view)),

@@ -1,7 +1,7 @@
 //! A backend for the executor that keeps a few rows in memory. It makes no attempt to return correct results: scans ignore their
 //! ranges and joins, and only inserts change anything.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::{query::Query, request::Results};
 use twofold_expr::{
@@ -13,7 +13,7 @@ use twofold_expr::{
 use twofold_proto::{
     evaluate::{CurrentRow, append_scanned},
     failure::Failure,
-    ids::{TableId, Version},
+    ids::{TableId, TableSet, Version},
     operation::{BodyRef, Operation, OperationKind, OperationRef},
     result::{ResultCode, ResultHead},
     row::RowRef,
@@ -23,7 +23,8 @@ use twofold_proto::{
 };
 use twofold_sql::{
     exec::{
-        ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction, backend::Backend,
+        ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
+        backend::{Backend, Consistency, Snapshot},
     },
     plan::statistics::TableStatistics,
     system::table::SystemTable,
@@ -88,13 +89,37 @@ impl Tables {
     }
 }
 
+impl Snapshot for Tables {
+    fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results> {
+        let (mut tables, mut results) = (self.clone(), Results::new(0));
+        reads.iter().for_each(|read| results.push(&tables.run(read)));
+        ready(results)
+    }
+
+    fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        let (body, mut results) =
+            (BodyRef::parse(OperationKind::Read, &scan.program).unwrap(), Results::new(0));
+        self.rows_of(&scan.schema).for_each(|row| results.push(&result_of(row, &body)));
+        Box::new(Once(Some(results)))
+    }
+
+    fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        let (program, ..) =
+            Program::decode_whole(&query.program).expect("the executor sends only valid programs");
+        let partner = |table: TableId, _| self.schemas.get(table.0 as usize).map(|schema| &**schema);
+        let prepared = Prepared::compile(program, &query.schema, partner).expect("a program fits its tables");
+        let mut runner =
+            Runner::new(&prepared, Limits { work: u64::MAX, bytes: usize::MAX, rows: usize::MAX });
+        let examined = self.rows_of(&query.schema).inspect(|row| _ = runner.push(row, &NoPartners)).count();
+        let mut reply = Vec::new();
+        runner.finish(examined as u64, &mut reply);
+        Box::new(Once(Some(reply)))
+    }
+}
+
 impl Backend for Tables {
     fn cluster(&self) -> ClusterState {
-        ClusterState {
-            partitions: 4,
-            has_query_scans: true,
-            version: twofold_proto::format::ClusterVersion::NEWEST,
-        }
+        ClusterState { partitions: 4, version: twofold_proto::format::ClusterVersion::NEWEST }
     }
 
     fn transaction(&self) -> Option<Transaction<'_>> {
@@ -119,24 +144,20 @@ impl Backend for Tables {
         ready(Ok(results))
     }
 
+    fn consistency(&self) -> Consistency {
+        Consistency::Statement
+    }
+
+    fn snapshot(&mut self, _: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        ready(Ok(Rc::new(self.clone()) as Rc<dyn Snapshot>))
+    }
+
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
-        let (body, mut results) =
-            (BodyRef::parse(OperationKind::Read, &scan.program).unwrap(), Results::new(0));
-        self.rows_of(&scan.schema).for_each(|row| results.push(&result_of(row, &body)));
-        Box::new(Once(Some(results)))
+        Snapshot::scan(self, scan)
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
-        let (program, ..) =
-            Program::decode_whole(&query.program).expect("the executor sends only valid programs");
-        let partner = |table: TableId, _| self.schemas.get(table.0 as usize).map(|schema| &**schema);
-        let prepared = Prepared::compile(program, &query.schema, partner).expect("a program fits its tables");
-        let mut runner =
-            Runner::new(&prepared, Limits { work: u64::MAX, bytes: usize::MAX, rows: usize::MAX });
-        let examined = self.rows_of(&query.schema).inspect(|row| _ = runner.push(row, &NoPartners)).count();
-        let mut reply = Vec::new();
-        runner.finish(examined as u64, &mut reply);
-        Box::new(Once(Some(reply)))
+        Snapshot::query(self, query)
     }
 
     fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError> {

@@ -6,7 +6,6 @@ use twofold_proto::{
     catalog::TableDef,
     error::ErrorCode,
     failure::Failure,
-    format::ClusterVersion,
     message::CatalogChange,
     operation::{LockMode, Operation},
     redefine::Redefinition,
@@ -34,7 +33,7 @@ impl Run<'_> {
                 && !table.purpose().is_cluster_local()
         };
         let left: Vec<&Table> = client.catalog().tables.iter().filter(is_left).collect();
-        if client.cluster_version() >= ClusterVersion::V13 && !left.is_empty() {
+        if !left.is_empty() {
             let old = (*self.random.pick(&left)).clone();
             let tables = vec![Redefinition { new: old.clone().on_disk(), old, constraints: None }];
             self.world.submit(

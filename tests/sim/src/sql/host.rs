@@ -83,8 +83,7 @@ pub struct Port {
     pub(super) shared: Rc<Shared>,
     node: NodeId,
     random: RefCell<Random>,
-    /// Plans without query scans are also tested outside upgrades.
-    avoids_query_scans: bool,
+
     now: Cell<Time>,
     wall_clock: Cell<i64>,
     cluster_time: Cell<ClusterTime>,
@@ -123,10 +122,12 @@ impl Port {
         node: NodeId,
         mut random: Random,
     ) -> Rc<Port> {
+        // The kept seeds depend on this draw.
+        random.one_in(6);
         Rc::new_cyclic(|this| Port {
             this: this.clone(),
             node,
-            avoids_query_scans: random.one_in(6) && !shared.needs_query_scans,
+
             random: RefCell::new(random),
             now: Cell::default(),
             wall_clock: Cell::default(),
@@ -340,7 +341,6 @@ impl Cluster for Port {
     }
 
     fn query(&self, query: Query, snapshot: Option<Rc<Name>>) -> Box<dyn Replies<Vec<u8>>> {
-        assert!(self.has_query_scans(), "a plan ignores that there are no query scans");
         self.shared.mark("an SQL statement ran a query scan");
         if !query.schema.search_indexes().is_empty() {
             let (.., search) =
@@ -352,10 +352,6 @@ impl Cluster for Port {
             false => StepLimits::default(),
         };
         Box::new(QueryScan::new(self.this(), query, limits, snapshot))
-    }
-
-    fn has_query_scans(&self) -> bool {
-        self.version.get() >= ClusterVersion::V5 && !self.avoids_query_scans
     }
 
     fn cluster_version(&self) -> ClusterVersion {

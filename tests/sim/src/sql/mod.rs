@@ -121,8 +121,6 @@ struct Shared {
     flaw: Option<Flaw>,
     is_calm: bool,
     has_innodb_profile: bool,
-    /// Search indexes have no plans without query scans.
-    needs_query_scans: bool,
     /// The longest pause between two scripts.
     rest: Duration,
     /// The first version of the catalog with all tables.
@@ -186,7 +184,6 @@ impl Sql {
             flaw: scenario.flaw,
             is_calm: scenario.profile == Profile::Calm,
             has_innodb_profile: scenario.has_innodb_profile(),
-            needs_query_scans: scenario.sql.iter().any(|(style, _)| *style == Style::Searches),
             rest: scenario.rest,
             lines: world.trace.is_read().then(RefCell::default),
             ..Shared::default()

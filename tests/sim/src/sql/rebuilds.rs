@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use twofold_proto::format::ClusterVersion;
 use twofold_sql::{exec::Pending, runner::Cluster};
 
 use super::{Outcome, Work, session::Session, writes::Writes};
@@ -59,7 +58,7 @@ impl Work for Rebuilds {
     fn script<'a>(&'a self, session: &'a mut Session) -> Pending<'a, Outcome> {
         Box::pin(async move {
             let odds = if Rc::strong_count(&self.running) == 1 { 20 } else { 1000 };
-            if session.port.cluster_version() < ClusterVersion::V8 || !session.random.one_in(odds) {
+            if !session.random.one_in(odds) {
                 return self.writes.access(TABLE, session).await;
             }
             let _running = self.running.clone();

@@ -2,8 +2,7 @@
 
 use std::cell::Cell;
 
-use twofold_proto::format::ClusterVersion;
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql::exec::Pending;
 
 use super::{
     Outcome, Work, reports,
@@ -156,8 +155,7 @@ impl Work for Transfers {
     fn script<'a>(&'a self, session: &'a mut Session) -> Pending<'a, Outcome> {
         Box::pin(async move {
             self.fill(session).await?;
-            let has_locking_scans = session.port.cluster_version() >= ClusterVersion::V14
-                && session.port.shared.mutation.is_none();
+            let has_locking_scans = session.port.shared.mutation.is_none();
             match session.random.below(if has_locking_scans { 11 } else { 8 }) {
                 8.. => append(session).await,
                 0 => audit(session).await,

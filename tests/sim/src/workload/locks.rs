@@ -14,7 +14,6 @@ use twofold_cluster_client::request::{
 use twofold_proto::{
     error::ErrorCode,
     failure::Failure,
-    format::ClusterVersion,
     index::EntryRange,
     message::{TransactionState, WhenLocked},
     operation::{Change, LockMode, Operation},
@@ -89,8 +88,6 @@ pub enum Waits {
 /// The workload.
 #[derive(Debug)]
 pub struct Locks {
-    /// Whether the cluster never uses wound-wait.
-    is_fair: bool,
     /// Whether the run has no faults.
     is_calm: bool,
     /// When the first transaction began.
@@ -145,9 +142,9 @@ fn some_rows(random: &mut Random) -> Vec<u64> {
 }
 
 impl Locks {
-    /// `is_fair` is whether the cluster starts at version 6 or later, and `is_calm` whether the run has no faults.
-    pub fn new(is_fair: bool, is_calm: bool) -> Locks {
-        Locks { is_fair, is_calm, started: None }
+    /// `is_calm` is whether the run has no faults.
+    pub fn new(is_calm: bool) -> Locks {
+        Locks { is_calm, started: None }
     }
 
     fn ordered(schema: &Schema, random: &mut Random) -> Vec<Part> {
@@ -170,7 +167,7 @@ impl Locks {
         rows.chunks(size).map(part).collect()
     }
 
-    fn tangled(schema: &Schema, has_options: bool, random: &mut Random) -> Vec<Part> {
+    fn tangled(schema: &Schema, random: &mut Random) -> Vec<Part> {
         let mode = *random.pick(&[LockMode::Shared, LockMode::Exclusive]);
         let mut parts: Vec<Part> = if random.one_in(3) {
             let low = random.below(ROWS - 1);
@@ -182,7 +179,7 @@ impl Locks {
             let (rows, size) = (some_rows(random), random.between(1, 3) as usize);
             rows[..rows.len().min(3)].chunks(size).map(|batch| read_part(schema, batch, || mode)).collect()
         };
-        for part in parts.iter_mut().filter(|_| has_options) {
+        for part in &mut parts {
             match random.below(10) {
                 0 => part.locking.when_locked = WhenLocked::Fail,
                 1 => part.locking.when_locked = WhenLocked::Skip,
@@ -250,7 +247,7 @@ impl Locks {
                 return Locks::send(script, user);
             }
             Answer::Failed(failure) => {
-                if self.is_fair && script.table == ORDERED && failure.error.code == ErrorCode::Deadlock {
+                if script.table == ORDERED && failure.error.code == ErrorCode::Deadlock {
                     user.record.blame("false deadlock", format!("{failure:?} at {:?} in {part:?}", user.now));
                 }
                 self.check_failure(failure, part.locking, user.now.since(script.sent), user);
@@ -269,7 +266,7 @@ impl Locks {
         let (handle, lock) =
             (user.fresh(), lock_range(&user.schema(GUARDED), None, LockMode::Exclusive, user.random));
         // A gate must not stand in for the lock, whether it blocks all writers or none.
-        let gate = [0, u64::MAX].get(handle as usize % 3).filter(|_| user.version >= ClusterVersion::V9);
+        let gate = [0, u64::MAX].get(handle as usize % 3);
         let gate = gate.map(|timestamp| Operation::lock_gate(&user.schema(GUARDED), *timestamp));
         let (begin, operations) =
             (Some(Begin::default()), rows::operations(&gate.into_iter().chain([lock]).collect::<Vec<_>>()));
@@ -312,16 +309,16 @@ impl Work for Locks {
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         self.started.get_or_insert(user.now);
-        let has_options = user.version >= ClusterVersion::V6;
+
         let (table, parts) = match user.random.below(16) {
-            0 if has_options => return Locks::lock_table(user),
+            0 => return Locks::lock_table(user),
             0..3 => {
                 let (schema, rows) = (user.schema(GUARDED), some_rows(user.random));
                 let operations = vec![add(&schema, rows[0], -1), add(&schema, rows[1], 1)];
                 (GUARDED, vec![Part { operations, ..Part::default() }])
             }
             3..10 => (ORDERED, Locks::ordered(&user.schema(ORDERED), user.random)),
-            _ => (TANGLED, Locks::tangled(&user.schema(TANGLED), has_options, user.random)),
+            _ => (TANGLED, Locks::tangled(&user.schema(TANGLED), user.random)),
         };
         user.begin(Isolation::ReadCommitted);
         let (parts, balances) = (parts.into(), BTreeMap::new());

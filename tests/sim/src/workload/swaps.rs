@@ -8,7 +8,6 @@ use twofold_cluster_client::request::{
 };
 use twofold_proto::{
     error::ErrorCode,
-    format::ClusterVersion,
     ids::TableId,
     message::{CatalogChange, TransactionState},
     metadata_lock::{Barred, Binding, MetadataRequest},
@@ -171,9 +170,6 @@ impl Work for Swaps {
     }
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
-        if user.version < ClusterVersion::V14 {
-            return Step::Rest;
-        }
         let (number, catalog) = (user.fresh(), user.catalog_version());
         let (writer, hash) = (
             Writer { pair: number, table: user.schema(TABLES[0]).id, bound: catalog, active: user.now },

@@ -158,7 +158,7 @@ impl Totals {
         sum.copies_read += counters.copies_read;
         sum.commits += counters.commits;
         sum.aborts += counters.aborts;
-        sum.wounds += counters.wounds;
+
         sum.deadlocks += counters.deadlocks;
         sum.ordered_waits += counters.ordered_waits;
         sum.postponed += counters.postponed;

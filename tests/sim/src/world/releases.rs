@@ -32,12 +32,12 @@ pub(super) struct Releases {
 impl World {
     /// Installs the old release on some hosts, before any starts. One is a data node, which keeps the new cluster at
     /// the old version.
-    pub fn install_old_release(&mut self, new: ClusterVersion) {
+    pub fn install_old_release(&mut self) {
         let hosts = [Kind::Management, Kind::Data, Kind::Client].map(|kind| self.places(kind));
         let kind = self.random.pick(&hosts);
         let last = *self.random.pick(kind);
         let some = hosts.concat().into_iter().filter(|_| self.random.one_in(4));
-        self.releases = Releases { old: some.chain([hosts[1][0], last]).collect(), last, new: Some(new) };
+        self.releases = Releases { old: some.chain([hosts[1][0], last]).collect(), last, new: None };
     }
 
     /// Installs a release that supports at most this version on all hosts, before any starts.
@@ -48,10 +48,6 @@ impl World {
     /// The newest version that the new release supports.
     pub(super) fn new_version(&self) -> ClusterVersion {
         self.releases.new.unwrap_or(ClusterVersion::NEWEST)
-    }
-
-    fn old_version(&self) -> ClusterVersion {
-        ClusterVersion(self.new_version().0 - 1)
     }
 
     /// The process that the operator restarts next.
@@ -78,25 +74,24 @@ impl World {
                 old.remove(&place);
             }
         }
-        if self.releases.old.contains(&place) { self.old_version() } else { self.new_version() }
+        if self.releases.old.contains(&place) { ClusterVersion::OLDEST } else { self.new_version() }
     }
 
     fn check_readable(&self, what: &str, version: impl FnOnce() -> ClusterVersion) {
         let old = &self.releases.old;
         assert!(
-            old.is_empty() || version() <= self.old_version(),
+            old.is_empty() || version() <= ClusterVersion::OLDEST,
             "{what} has the new format while processes {old:?} are old"
         );
     }
 
     pub(super) fn check_frame_version(&self, payload: &[u8]) {
-        use MessageKind::{CatalogOrd, CatalogReq, CloseOrd, ConfigOrd, LockingReq, QueryReq, RegisterConf};
+        use MessageKind::{CatalogOrd, CatalogReq, CloseOrd, ConfigOrd, RegisterConf};
         self.check_readable("a message", || {
             let kinds = [CatalogOrd, CatalogReq, ConfigOrd, RegisterConf].map(|kind| kind as u8);
             let version = |message: Message<'_>| match message.kind {
                 kind if kind >= CloseOrd as u8 => ClusterVersion::V25,
-                kind if kind >= LockingReq as u8 => ClusterVersion::V6,
-                kind if kind == QueryReq as u8 => ClusterVersion::V5,
+
                 kind if kinds.contains(&kind) => version_of(message.body),
                 _ => ClusterVersion::OLDEST,
             };

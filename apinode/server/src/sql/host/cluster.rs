@@ -134,10 +134,6 @@ impl Cluster for ThreadHost {
         Box::new(Scan { steps, _snapshot: snapshot })
     }
 
-    fn has_query_scans(&self) -> bool {
-        QueryScan::is_available(&self.handle)
-    }
-
     fn cluster_version(&self) -> ClusterVersion {
         self.handle.cluster_version()
     }

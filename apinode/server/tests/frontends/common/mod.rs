@@ -2,6 +2,7 @@
 
 pub mod conversation;
 pub mod mysql;
+pub mod real;
 
 use std::{
     borrow::Cow,
@@ -29,7 +30,6 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate},
     failure::{Failure, TransactionToken},
-    format::ClusterVersion,
     ids::{
         Endpoint, Epoch, Incarnation, IndexId, NodeId, PartitionId, TableId, TransactionId, Version,
         ViewNumber, WorkerId,
@@ -107,8 +107,7 @@ pub struct Fake {
     entries: Vec<u8>,
     /// Errors for the requests to come.
     faults: Faults,
-    /// What its handle reports. From version 5 on, tests must avoid queries that scan.
-    pub version: ClusterVersion,
+
     /// Tables that another API node truncates, one just before each of the next requests.
     pub truncations: Arc<Mutex<Vec<&'static str>>>,
     /// The IDs that truncated tables had.
@@ -146,7 +145,7 @@ impl Fake {
             open: BTreeMap::new(),
             entries: Vec::new(),
             faults: Faults::default(),
-            version: ClusterVersion::V3,
+
             truncations: Arc::default(),
             retired: BTreeSet::new(),
             handed_out: HandedOut::default(),
@@ -164,11 +163,6 @@ impl Fake {
 
     pub fn faults(&self) -> Faults {
         self.faults.clone()
-    }
-
-    /// Counts how often an open transaction is only said to be in use.
-    pub fn stays(&self) -> Arc<AtomicUsize> {
-        self.stays.clone()
     }
 
     /// Where it is counted what is sent.
@@ -194,7 +188,7 @@ impl Fake {
     pub fn start(mut self) -> Handle {
         let (handle, mut submissions) = Handle::new(self.tables.clone(), self.handed_out.clone());
         handle.serving().send_replace(true);
-        handle.set_cluster_version(self.version);
+
         tokio::spawn(async move {
             let submissions: &mut mpsc::Receiver<Submission> = &mut submissions;
             while let Some(submission) = submissions.recv().await {
@@ -220,15 +214,6 @@ impl Fake {
             }
         });
         handle
-    }
-
-    /// What puts a cluster in its place that was begun anew, under the same name.
-    pub fn begin_anew(&self) -> impl FnOnce() + use<> {
-        let (tables, is_another, begun) = (self.tables.clone(), self.is_another.clone(), self.begun + 1);
-        move || {
-            is_another.store(true, Ordering::SeqCst);
-            tables.publish(Tables::new(begun, &Catalog::default(), PARTITIONS).unwrap());
-        }
     }
 
     pub fn answer(&mut self, request: Request) -> Answer {
@@ -333,7 +318,7 @@ impl Fake {
                 self.define();
                 self.publish()
             }
-            Request::Primaries | Request::QueryStep(_) => panic!("the fake cluster is at version 3"),
+            Request::Primaries | Request::QueryStep(_) => panic!("the fake cluster has no query scans"),
             Request::Change(CatalogChange::CreateView { view, replace }) => {
                 if self.catalog.table(&view.name).is_some()
                     || !replace && self.catalog.view(&view.name).is_some()

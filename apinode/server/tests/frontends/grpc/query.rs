@@ -3,6 +3,17 @@
 use tonic::Streaming;
 
 use super::*;
+use crate::common::real::Real;
+
+/// Like [`super::test`], with a real cluster.
+fn test<F: Future<Output = ()>>(body: impl FnOnce(Client, Channel, Faults) -> F) {
+    let cluster = Real::new();
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let faults = cluster.faults.clone();
+        let channel = serve(cluster.start().await).await;
+        body(TwofoldClient::new(channel.clone()).max_decoding_message_size(64 << 20), channel, faults).await;
+    });
+}
 
 /// What a statement has come to.
 #[derive(Default, Debug)]

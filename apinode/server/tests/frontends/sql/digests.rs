@@ -1,13 +1,12 @@
 //! `performance_schema.events_statements_summary_by_digest`.
 
-use twofold_proto::format::ClusterVersion;
 use twofold_sql::parse::{
     digest::{TEXT_MAX, digest_text},
     parse,
 };
 
 use super::{client_of, rows, serve};
-use crate::common::{Fake, mysql::Client};
+use crate::common::{mysql::Client, real::Real};
 
 const SUMMARY: &str = "performance_schema.events_statements_summary_by_digest";
 
@@ -52,7 +51,7 @@ fn texts_have_no_values() {
 
 #[test]
 fn all_ways_to_run_a_statement_share_a_row() {
-    let mut client = client_of(serve(Fake::new(), 10));
+    let mut client = client_of(serve(Real::new(), 10));
     client.done("CREATE TABLE counted (a INT PRIMARY KEY)");
     client.done("INSERT INTO counted VALUES (1)");
     client.done("insert into counted values(2)");
@@ -79,7 +78,7 @@ fn all_ways_to_run_a_statement_share_a_row() {
 
 #[test]
 fn eviction_keeps_expensive_statements_and_the_totals() {
-    let mut client = client_of(serve(Fake::new(), 10));
+    let mut client = client_of(serve(Real::new(), 10));
     let total =
         |client: &mut Client| summary(client, "COALESCE(SUM(count_star), 0)", "1").parse::<u64>().unwrap();
     let before = total(&mut client);
@@ -96,9 +95,7 @@ fn eviction_keeps_expensive_statements_and_the_totals() {
 
 #[test]
 fn the_summary_needs_process_and_has_no_secrets() {
-    let mut fake = Fake::new();
-    fake.version = ClusterVersion::V9;
-    let address = serve(fake, 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     root.done("CREATE USER ann, bob IDENTIFIED BY 'secret'");
     assert_eq!(root.query("ALTER USER bob IDENTIFIED BY secret").number(), 1064);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    common::{Fake, mysql::Client},
+    common::{mysql::Client, real::Real},
     real_mariadb::RealMariadb,
     sql::serve,
 };
@@ -86,7 +86,7 @@ fn fill(client: &mut Client) {
 #[test]
 #[ignore = "it needs a MariaDB"]
 fn dumps_are_read_again() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut ours = Client::connect(address);
     fill(&mut ours);
     // A row of almost as much as a row may have.
@@ -123,7 +123,7 @@ fn dumps_of_a_real_one_are_read() {
     dump.seek(std::io::SeekFrom::End(0)).unwrap();
     dump.write_all(b"INSERT INTO d.counted (n) VALUES (3);\n").unwrap();
     real.done("INSERT INTO d.counted (n) VALUES (3)");
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     client("mariadb", address, &[], Some(rewound(dump)));
     let read = contents(&mut Client::connect(address), "d", false);
     assert!(read == contents(&mut real, "d", false), "what was read differs");

@@ -2,7 +2,7 @@
 
 use twofold_sql::wire::packet::Payload;
 
-use super::{Client, Fake, Heard, client, client_of, rows, serve};
+use super::{Client, Heard, Real, client, client_of, rows, serve};
 
 const QUERY: u8 = 0x03;
 const CHANGE_USER: u8 = 0x11;
@@ -136,7 +136,7 @@ fn a_result_too_large_for_a_cursor_is_streamed() {
 
 #[test]
 fn a_latin1_connection_is_converted_in_both_directions() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let (mut utf8, mut latin1) = (client_of(address), Client::connect(address));
     assert_eq!(exchange(&mut latin1, CHANGE_USER, b"root\0\0d\0\x08\0")[0][0], 0);
     exchange(&mut latin1, QUERY, b"INSERT INTO t (id, s) VALUES (1, '\xe9\x80'), (2, '\xc3\xa9')");
@@ -194,7 +194,7 @@ fn a_prepared_statement_keeps_its_database() {
 
 #[test]
 fn silent_clients_are_disconnected() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let (mut idle, mut stalled) = (Client::connect(address), Client::connect(address));
     idle.done("SET wait_timeout = 1");
     stalled.done("SET net_read_timeout = 1");
@@ -237,7 +237,7 @@ fn read_only_covers_exactly_the_transactions_it_was_set_for() {
 
 #[test]
 fn a_revocation_closes_cursors_and_lets_rollback_succeed() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     root.done("INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1)");
     root.done("CREATE USER ann");
@@ -257,7 +257,7 @@ fn a_revocation_closes_cursors_and_lets_rollback_succeed() {
 #[test]
 fn release_ends_the_transaction_and_the_connection() {
     for (ending, kept) in [("COMMIT RELEASE", "7"), ("ROLLBACK AND NO CHAIN RELEASE", "")] {
-        let address = serve(Fake::new(), 10);
+        let address = serve(Real::new(), 10);
         let mut client = client_of(address);
         client.done("COMMIT NO RELEASE");
         client.done("BEGIN");

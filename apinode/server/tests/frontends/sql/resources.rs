@@ -11,8 +11,8 @@ use twofold_apinode_server::{
 };
 use twofold_expr::budget::STATEMENT_MIN;
 
-use super::{client, client_of, rows, serve_with, with_long_steps};
-use crate::common::mysql::Client;
+use super::{client, client_of, rows, serve_with};
+use crate::common::{mysql::Client, real::Real};
 
 /// Too many combinations of [`fill`]'s rows to finish within a test.
 const ENDLESS: &str = "COUNT(*) FROM t a, t b, t c, t d, t e WHERE a.n + b.n + c.n + d.n + e.n < 0";
@@ -60,7 +60,7 @@ fn spilling(spill_limit: u64) -> (Client, Spill, SocketAddr) {
     let spill = Spill::new(std::env::temp_dir(), spill_limit).unwrap();
     let resources = Resources { query_memory: STATEMENT_MIN, spill: spill.clone(), durability: None };
     let server = Server::with_resources(1, 10, Authenticator::new(Default::default()), resources);
-    let address = serve_with(server, with_long_steps());
+    let address = serve_with(server, Real::new());
     let mut client = client_of(address);
     fill(&mut client);
     client.done("CREATE TABLE big (id INT PRIMARY KEY, k VARCHAR(600) COLLATE utf8mb4_0900_bin)");

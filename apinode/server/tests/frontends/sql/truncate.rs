@@ -1,16 +1,13 @@
 //! TRUNCATE as a catalog change, and statements that run into another node's.
 
-use twofold_proto::format::ClusterVersion;
-
-use super::{client_of, rows, serve, with_long_steps};
-use crate::common::Fake;
+use super::{client_of, rows, serve};
+use crate::common::real::Real;
 
 #[test]
 fn truncate_replaces_the_table_without_reading_it() {
-    let mut fake = Fake::new();
-    fake.version = ClusterVersion::V6;
-    let sent = fake.sent();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+    let sent = cluster.sent.clone();
+    let mut client = client_of(serve(cluster, 10));
     client.done("CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE) COMMENT 'kept'");
     let definition = rows(&mut client, "SHOW CREATE TABLE a");
     client.done(&format!("INSERT INTO a (u) VALUES (7){}", ", (NULL)".repeat(100)));
@@ -30,9 +27,9 @@ fn truncate_replaces_the_table_without_reading_it() {
 
 #[test]
 fn statements_run_again_on_the_empty_table() {
-    let fake = Fake::new();
-    let truncations = fake.truncations.clone();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+    let truncations = cluster.truncations.clone();
+    let mut client = client_of(serve(cluster, 10));
     client.done("CREATE VIEW v AS SELECT id FROM t");
     for (statement, expected) in [
         ("INSERT INTO t VALUES (1, 'a', 1)", "1"),
@@ -55,9 +52,9 @@ fn statements_run_again_on_the_empty_table() {
 
 #[test]
 fn a_select_that_has_sent_rows_reports_the_change() {
-    let fake = with_long_steps();
-    let truncations = fake.truncations.clone();
-    let mut client = client_of(serve(fake, 10));
+    let cluster = Real::new();
+    let truncations = cluster.truncations.clone();
+    let mut client = client_of(serve(cluster, 10));
     let values: Vec<String> = (0..5000).map(|id| format!("({id}, 'abcdefghij', 0)")).collect();
     client.done(&format!("INSERT INTO t VALUES {}", values.join(",")));
     // The result is much larger than the socket's buffers, so the scan waits for this client.

@@ -8,13 +8,13 @@ use std::{
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::{client, client_of, rows, serve};
-use crate::common::{Fake, mysql::Client};
+use crate::common::{mysql::Client, real::Real};
 
 const QUERY: u8 = 0x03;
 const RESET_CONNECTION: u8 = 0x1f;
 
 fn two_clients() -> (Client, Client) {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     (client_of(address), Client::connect(address))
 }
 
@@ -76,7 +76,7 @@ fn bad_names_and_positions_are_refused() {
 
 #[test]
 fn a_user_without_privileges_can_lock_in_a_prepared_statement() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = Client::connect(address);
     root.done("CREATE USER ann");
     let mut ann = Client::connect_as(address, "ann").unwrap();
@@ -117,7 +117,7 @@ fn a_wait_ends_by_timeout_kill_or_release() {
 
 #[test]
 fn the_session_that_closes_a_cycle_gives_up() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut clients = [(); 3].map(|()| Client::connect(address));
     for (name, client) in clients.iter_mut().enumerate() {
         client.done(&format!("DO GET_LOCK({name}, 0)"));

@@ -1,7 +1,7 @@
 //! Views: names, privileges and bounds. `tests/sql/cases/views.slt` compares their results with MySQL's.
 
 use super::{client, client_of, rows, serve};
-use crate::common::{Fake, mysql::Client};
+use crate::common::{mysql::Client, real::Real};
 
 fn run(client: &mut Client, script: &str) {
     script.split(';').for_each(|statement| drop(client.done(statement)));
@@ -34,7 +34,7 @@ fn definitions_recreate_the_view() {
 
 #[test]
 fn cached_plans_follow_a_change() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let (mut first, mut second) = (client_of(address), Client::connect(address));
     for (statement, value) in [("CREATE", "1"), ("ALTER", "2"), ("CREATE OR REPLACE", "3")] {
         first.done(&format!("{statement} VIEW v AS SELECT {value} AS a"));
@@ -48,7 +48,7 @@ fn cached_plans_follow_a_change() {
 
 #[test]
 fn privileges_follow_sql_security() {
-    let address = serve(Fake::new(), 10);
+    let address = serve(Real::new(), 10);
     let mut root = client_of(address);
     run(&mut root, "INSERT INTO t VALUES (1, 'secret', 2); CREATE DATABASE r; CREATE USER ann, bob");
     run(&mut root, "GRANT ALL ON r.* TO ann, bob; GRANT ALL ON d.* TO ann");

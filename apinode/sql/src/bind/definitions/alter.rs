@@ -13,7 +13,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability, catalog::TableDef, collation::Collation, constraint::Constraints, disk_table::Storage,
-    format::ClusterVersion, schema::Schema,
+    schema::Schema,
 };
 
 use super::{
@@ -71,8 +71,7 @@ pub struct TableAlteration {
     pub(super) only_adds_keys: bool,
     /// Whether the statement asks for a rebuild.
     pub(super) forces_rebuild: bool,
-    /// Whether the cluster's version can drop columns without one.
-    pub(super) drops_in_place: bool,
+
     pub(in crate::bind) algorithm: Algorithm,
     pub(in crate::bind) lock: Lock,
 }
@@ -142,7 +141,7 @@ impl Binder<'_> {
                 if let Some(other) = options.iter().find(|option| !is_about_text(option)) {
                     return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
                 }
-                let collation = self.table_options(&name, options)?.charset.resolve(self.session)?;
+                let collation = self.table_options(&name, options)?.charset.resolve()?;
                 Ok(Define::AlterDatabase { collation, name })
             }
             Alter::Optimize(names) => {
@@ -162,8 +161,7 @@ impl Binder<'_> {
         needed: Privilege,
     ) -> Result<Define, SqlError> {
         self.volatile.set(true);
-        let (alteration, version) =
-            (self.alteration(self.changed_with(needed, name)?, clauses)?, self.session.cluster_version);
+        let alteration = self.alteration(self.changed_with(needed, name)?, clauses)?;
         super::storage::check_pages_follow(alteration.old.def(), clauses)?;
         if self.parsed.mysql.orders_rows {
             refuse([(
@@ -175,13 +173,7 @@ impl Binder<'_> {
                 format!("ORDER BY ignored as there is a user-defined clustered index in the table '{table}'");
             self.warnings.borrow_mut().push((Level::Warning, SqlError::new(codes::UNKNOWN_ERROR, text)));
         }
-        if version >= ClusterVersion::V8 {
-            return Ok(Define::Alter(Box::new(alteration.into())));
-        }
-        match alteration.steps()? {
-            Some(changes) => Ok(Define::AlterTable { name: alteration.name, changes }),
-            None => Err(version.unsupported("this form of ALTER TABLE", ClusterVersion::V8).into()),
-        }
+        Ok(Define::Alter(Box::new(alteration.into())))
     }
 
     pub(super) fn alteration(
@@ -274,7 +266,7 @@ impl Binder<'_> {
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,
-            drops_in_place: self.session.cluster_version >= ClusterVersion::V23,
+
             algorithm: options.algorithm,
             lock: options.lock,
             old: old.schema.clone(),
@@ -300,7 +292,7 @@ impl Binder<'_> {
                 Clause::Convert { charset, collation } => {
                     refuse([(charset.is_none(), "CONVERT TO CHARACTER SET DEFAULT")])?;
                     let clauses = CharsetClauses { charset: charset.clone(), collation: collation.clone() };
-                    converted = clauses.resolve(self.session)?;
+                    converted = clauses.resolve()?;
                 }
                 Clause::RenameTable(name) => options.new_name = Some(name),
                 Clause::Force => options.forces_rebuild = true,
@@ -312,7 +304,7 @@ impl Binder<'_> {
         }
         let TableOptions { charset, counts_from: next_id, comment, storage, durability } =
             self.table_options(&table.table, list)?;
-        let default = charset.resolve_or_binary(self.session)?;
+        let default = charset.resolve_or_binary()?;
         options.is_binary = converted.is_none() && charset.is_binary();
         if let (Some(one), Some(other)) = (converted.map(collation::charset), default.map(collation::charset))
             && one != other

@@ -10,11 +10,7 @@ use twofold_proto::{
     schema::Index,
 };
 
-use super::{
-    alter_columns::is_derived,
-    charset::{default_collation, is_binary_table, recorded_default},
-    index::TableChange,
-};
+use super::alter_columns::is_derived;
 use crate::{
     bind::TableAlteration,
     parse::alter::{Algorithm, Lock},
@@ -77,7 +73,7 @@ impl TableAlteration {
         let has_parts = |at: &u16| {
             self.old.parts().is_some() && self.old.columns[usize::from(*at)].column_type.is_large()
         };
-        if !dropped.is_empty() && !self.drops_in_place || dropped.iter().any(has_parts) {
+        if dropped.iter().any(has_parts) {
             return None;
         }
         let (old, count) = (&self.old.def().without_columns(&dropped)?, kept.len());
@@ -202,51 +198,6 @@ impl TableAlteration {
             }
             _ => Ok(()),
         }
-    }
-
-    /// The statement as a series of the changes that cluster version 7 has; `None` if it needs others.
-    ///
-    /// # Errors
-    /// If ALGORITHM and LOCK forbid the changes, or if the table would have to be empty.
-    pub fn steps(&self) -> Result<Option<Vec<TableChange>>, SqlError> {
-        self.check_options()?;
-        self.unless_empty.clone().map_or(Ok(()), Err)?;
-        let (old, behind) = (self.old.def(), self.old.columns.len());
-        let keeps_rest = |new: &TableDef| {
-            (&new.name, &new.comment) == (&old.name, &old.comment)
-                && (0..behind as u16).all(|at| self.origins.contains(&Some(at)))
-                && new.to_stored().columns[..behind] == self.old.columns
-                && is_binary_table(new) == is_binary_table(old)
-                && default_collation(old)
-                    .map_or(recorded_default(new).is_none(), |old| default_collation(new) == Some(old))
-                && self.kept_indexes.iter().all(|(old, new)| old == new)
-                && self.declarations.is_empty()
-        };
-        let Some(new) = self.in_place().filter(|new| keeps_rest(new) && !self.must_rebuild()) else {
-            return Ok(None);
-        };
-        if new.added_indexes().next().is_some() {
-            match (self.algorithm, self.lock) {
-                (Algorithm::Instant, _) => return Err(not_instant(false)),
-                (_, Lock::Writes) => return Ok(None),
-                _ => {}
-            }
-        }
-        let mut changes = Vec::new();
-        if new.columns.len() > behind {
-            let inherits = self.inherits.iter().filter_map(|at| at.checked_sub(behind as u16)).collect();
-            changes.push(TableChange::AddColumns {
-                behind,
-                columns: new.to_stored().columns.split_off(behind),
-                inherits,
-            });
-        }
-        let dropped = old.indexes.iter().filter(|old| new.indexes.iter().all(|kept| kept.index != old.index));
-        changes.extend(dropped.map(|index| TableChange::DropIndex(index.name.clone())));
-        changes.extend(new.added_indexes().map(|index| TableChange::CreateIndex(index.index.clone())));
-        changes.extend(self.next_id.map(TableChange::AutoIncrement));
-        changes.extend(self.toggles_keys.then_some(TableChange::Keep));
-        Ok(Some(changes))
     }
 }
 

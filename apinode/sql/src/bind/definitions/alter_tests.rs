@@ -1,6 +1,5 @@
 //! How ALTER TABLE is carried out. `tests/sql/cases/alter_*.slt` check its results.
 
-use super::index::TableChange;
 use crate::bind::{
     tests::{bind, number, show_create, table},
     tree::Statement,
@@ -58,39 +57,6 @@ fn the_cheapest_atomic_method_is_chosen() {
         moved.decoded().choose_method(),
         Ok(AlterMethod::Rebuild { copied: vec![(0, 3), (1, 0), (3, 2)], blocks_writes: true })
     );
-}
-
-#[test]
-fn older_clusters_take_steps() {
-    let steps = |query: &str| {
-        let step = |change| match change {
-            TableChange::AddColumns { behind, columns, .. } => format!("{behind}+{}", columns.len()),
-            TableChange::CreateIndex(index) => format!("+{}{:?}", index.name, index.columns),
-            TableChange::DropIndex(name) => format!("-{name}"),
-            other => format!("{other:?}"),
-        };
-        alteration(query)
-            .decoded()
-            .steps()
-            .unwrap()
-            .map(|steps| steps.into_iter().map(step).collect::<Vec<_>>().join(" "))
-    };
-    for (query, expected) in [
-        ("CREATE INDEX i ON t (c, A) ALGORITHM=INPLACE LOCK=NONE", Some("+i[2, 0]")),
-        ("ALTER TABLE t ADD INDEX (c), ADD KEY (c), ADD KEY x (c)", Some("+c[2] +c_2[2] +x[2]")),
-        ("ALTER TABLE t ADD x INT, ADD y TEXT AFTER X, ADD KEY (x), ADD z DATE", Some("7+3 +x[7]")),
-        ("ALTER TABLE q ADD KEY K (c), DROP KEY k", Some("-k +K[3]")),
-        ("ALTER TABLE t ADD KEY (b(3))", None),
-        ("ALTER TABLE t DROP n", None),
-        ("ALTER TABLE t DROP n, ADD n TEXT", None),
-        ("ALTER TABLE t RENAME COLUMN a TO z", None),
-        ("ALTER TABLE q RENAME INDEX k TO z", None),
-        ("ALTER TABLE t COMMENT 'z'", None),
-        ("ALTER TABLE t CHARSET latin1", None),
-        ("ALTER TABLE t RENAME TO z", None),
-    ] {
-        assert_eq!(steps(query).as_deref(), expected, "{query}");
-    }
 }
 
 #[test]

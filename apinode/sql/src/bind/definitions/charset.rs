@@ -10,8 +10,6 @@ use twofold_proto::{
     schema::ColumnType,
 };
 
-use crate::session::Session;
-
 /// The character set and the collation of byte strings.
 pub(in crate::bind) const BINARY: &str = "binary";
 
@@ -30,16 +28,7 @@ impl CharsetClauses {
     }
 
     /// The text collation that the clauses select; `None` if there are no clauses.
-    pub fn resolve(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
-        self.named()?.map(|collation| session.check_collation(collation)).transpose()
-    }
-
-    /// Like [`CharsetClauses::resolve`], for a table or a column. Under `binary`, an ENUM compares by code point.
-    pub fn resolve_or_binary(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
-        if self.is_binary() { Ok(Some(Collation::Binary)) } else { self.resolve(session) }
-    }
-
-    fn named(&self) -> Result<Option<Collation>, SqlError> {
+    pub fn resolve(&self) -> Result<Option<Collation>, SqlError> {
         let charset =
             self.charset.as_deref().map(|name| collation::charset_by_name(&unquoted(name))).transpose()?;
         let Some(name) = self.collation.as_deref().map(unquoted) else {
@@ -56,6 +45,11 @@ impl CharsetClauses {
             }
             _ => Ok(Some(found)),
         }
+    }
+
+    /// Like [`CharsetClauses::resolve`], for a table or a column. Under `binary`, an ENUM compares by code point.
+    pub fn resolve_or_binary(&self) -> Result<Option<Collation>, SqlError> {
+        if self.is_binary() { Ok(Some(Collation::Binary)) } else { self.resolve() }
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::{
     budget::Kept,
-    collation, decimal,
-    declared::{Computed, Declared, NumberFormat},
+    collation,
+    declared::{Computed, Declared},
     error::{SqlError, codes},
     expression::{store::stored_value, tree::Expr},
     spatial,
@@ -16,7 +16,6 @@ use twofold_expr::{
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, Generated},
     collation::Collation,
-    format::ClusterVersion,
     value::Value,
 };
 
@@ -115,7 +114,7 @@ impl Binder<'_> {
         check_name(name)?;
         columns.check_unused(name)?;
         let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
-        let own = clauses.resolve_or_binary(self.session)?;
+        let own = clauses.resolve_or_binary()?;
         let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
         let fallback = columns.collation.or(columns.presumed).unwrap_or(collation::DEFAULT);
         let char_bytes = if is_binary { 1 } else { own.unwrap_or(fallback).repertoire().char_bytes() };
@@ -124,9 +123,6 @@ impl Binder<'_> {
         let sql_type = if is_binary { as_bytes(declared.sql_type) } else { declared.sql_type };
         let mut has_invalid_update = false;
         let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
-        if is_new_in_version_8(declared) {
-            self.require_version_8(&format!("type {}", declared.type_text()))?;
-        }
         let mut column = ColumnDef { nullable: true, ..ColumnDef::new(name.clone(), sql_type.column_type()) };
         let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
         for option in &definition.options {
@@ -234,8 +230,8 @@ impl Binder<'_> {
         // A literal in parentheses is an ordinary default, which all protocols apply.
         let is_literal =
             |expr: &ast::Expr| text.is_none() || matches!(expr, ast::Expr::Value(_)) && !sql_type.is_long();
-        // Migration tools distinguish `DEFAULT (NOW())` from `DEFAULT NOW()`, which stands in for it on older clusters.
-        let is_expression = text.is_some() && self.session.cluster_version >= ClusterVersion::V8;
+        // Migration tools distinguish `DEFAULT (NOW())` from `DEFAULT NOW()`.
+        let is_expression = text.is_some();
         let mut expression = None;
         column.default = None;
         match inner.as_ref().or(default) {
@@ -296,15 +292,6 @@ impl Binder<'_> {
             Err(_) => Err(invalid()),
         }
     }
-}
-
-fn is_new_in_version_8(declared: Declared) -> bool {
-    let is_wide =
-        matches!(declared.sql_type, SqlType::Decimal { precision, .. } if precision > decimal::DIGITS_MAX);
-    is_wide
-        || declared.is_set
-        || declared.format != NumberFormat::default()
-        || matches!(declared.sql_type, SqlType::Bit(_))
 }
 
 fn not_with_generated(clause: &str) -> SqlError {

@@ -13,7 +13,6 @@ use twofold_proto::{
     collation::Collation,
     disk_table::Storage,
     eviction::EVICT_LRU,
-    format::ClusterVersion,
     ids::TableId,
     redefine::{Redefinition, ViewRename},
     schema::Table,
@@ -24,7 +23,6 @@ use super::{
     charset::{CharsetClauses, record_binary, record_default},
     column_def::Columns,
     describe::FULLY_REPLICATED,
-    index::TableChange,
     key::{Key, check_auto_increment, keyed_table, positions},
     storage::{table_durability, table_storage},
 };
@@ -73,13 +71,6 @@ pub enum Define {
         names: Vec<TableName>,
         /// They may be missing.
         if_exists: bool,
-    },
-    /// Changes a table's columns and indexes one after the other, before cluster version 8.
-    AlterTable {
-        /// The table.
-        name: TableName,
-        /// What is done.
-        changes: Vec<TableChange>,
     },
     /// Removes all rows of a table.
     Truncate(TableName),
@@ -190,7 +181,7 @@ impl Binder<'_> {
             } => {
                 let clauses =
                     CharsetClauses { charset: default_charset.clone(), collation: default_collation.clone() };
-                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve(self.session)?)
+                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve()?)
             }
             Ast::Drop { object_type, if_exists, names, temporary: false, table: None, .. } => {
                 match object_type {
@@ -287,7 +278,7 @@ impl Binder<'_> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
         let TableOptions { charset, counts_from, comment, storage, durability } = self.check_rest(create)?;
-        let (collation, is_binary) = (charset.resolve_or_binary(self.session)?, charset.is_binary());
+        let (collation, is_binary) = (charset.resolve_or_binary()?, charset.is_binary());
         let comment = comment.unwrap_or_default();
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
         for (at, definition) in create.columns.iter().enumerate() {
@@ -361,23 +352,8 @@ impl Binder<'_> {
                 "A table must have at least one visible column.",
             ));
         }
-        if table.auto_increment_column().is_some_and(|column| column != table.primary_key[0]) {
-            self.require_version_8("AUTO_INCREMENT on a column that does not start the primary key")?;
-        }
-        if table.is_keyless() {
-            self.require_version_8("a table without a primary key")?;
-        }
-        self.check_computed(table)
-    }
 
-    /// Refuses a feature that older nodes would misread.
-    pub(super) fn require_version_8(&self, feature: &str) -> Result<(), SqlError> {
-        let version = self.session.cluster_version;
-        if version < ClusterVersion::V8 {
-            Err(version.unsupported(feature, ClusterVersion::V8).into())
-        } else {
-            Ok(())
-        }
+        self.check_computed(table)
     }
 
     /// Returns the table options, and refuses any clause other than those, columns and constraints.

@@ -9,10 +9,7 @@ use twofold_expr::{
     temporal,
     value::Datum,
 };
-use twofold_proto::{
-    format::ClusterVersion,
-    stored_program::{ProgramKey, ProgramKind, StoredProgram},
-};
+use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram};
 
 use super::{
     define::check_name,
@@ -48,9 +45,6 @@ impl Binder<'_> {
 
     pub(in crate::bind) fn define_event(&self, definition: &EventDefinition) -> Result<Statement, SqlError> {
         let (session, name, is_alter) = (self.session, &definition.name.name, definition.is_alter);
-        if session.cluster_version < ClusterVersion::V21 {
-            return Err(session.cluster_version.unsupported("an event", ClusterVersion::V21).into());
-        }
         check_name(name)?;
         let (key, old) = self.event(&definition.name)?;
         self.check_changeable(&key.database)?;
@@ -142,10 +136,6 @@ impl Binder<'_> {
 
     /// Checks the name after RENAME TO, and returns its database.
     fn check_new_event(&self, old: &ProgramKey, name: &ProgramName) -> Result<String, SqlError> {
-        let version = self.session.cluster_version;
-        if version < ClusterVersion::V23 {
-            return Err(version.unsupported("ALTER EVENT … RENAME TO", ClusterVersion::V23).into());
-        }
         check_name(&name.name)?;
         match self.event(name)? {
             (key, _) if key == *old => {

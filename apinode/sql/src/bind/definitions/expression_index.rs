@@ -18,7 +18,6 @@ use twofold_expr::{
 use twofold_proto::{
     catalog::{ColumnDef, Generated},
     collation::Collation,
-    format::ClusterVersion,
     schema::Schema,
 };
 
@@ -129,10 +128,6 @@ impl Binder<'_> {
         }
         if wanted.is_empty() {
             return Ok(());
-        }
-        let version = self.session.cluster_version;
-        if version < ClusterVersion::V9 {
-            return Err(version.unsupported("an index on an expression", ClusterVersion::V9).into());
         }
         let bind = |list: Vec<ColumnDef>| {
             let schema = Schema::of(&keyed_table(table.catalog(), list, columns.key.as_ref())?);

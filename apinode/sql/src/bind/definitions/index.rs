@@ -1,8 +1,7 @@
-//! CREATE INDEX, and the steps of ALTER TABLE before cluster version 8.
+//! CREATE INDEX.
 
 use sqlparser::ast::{self, AlterTableOperation};
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::schema::{Column, Index};
 
 use super::define::Define;
 use crate::{
@@ -10,28 +9,6 @@ use crate::{
     parse::alter::{Algorithm, Clause, Lock},
     privilege::Privilege,
 };
-
-/// One step of an ALTER TABLE before cluster version 8.
-#[derive(Clone, PartialEq, Debug)]
-pub enum TableChange {
-    /// Adds columns behind those that it has.
-    AddColumns {
-        /// How many it has.
-        behind: usize,
-        /// The columns.
-        columns: Vec<Column>,
-        /// Those of them, by place, that compare as the texts of the table's database do.
-        inherits: Vec<u16>,
-    },
-    /// Makes an index.
-    CreateIndex(Index),
-    /// Removes the index of this name.
-    DropIndex(String),
-    /// DISABLE KEYS and ENABLE KEYS: they stay as they are.
-    Keep,
-    /// Sets the next AUTO_INCREMENT value.
-    AutoIncrement(u64),
-}
 
 impl Binder<'_> {
     pub(super) fn create_index(&self, create: &ast::CreateIndex) -> Result<Define, SqlError> {

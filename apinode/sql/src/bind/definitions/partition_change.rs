@@ -10,7 +10,6 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{Purge, TableDef},
-    format::ClusterVersion,
     schema::Schema,
 };
 
@@ -190,12 +189,9 @@ impl Binder<'_> {
 
     /// Whether the catalog keeps these partitions. A clause that only places the rows needs none.
     fn is_recorded(&self, declared: &LogicalPartitions, definition: &TableDef) -> Result<bool, SqlError> {
-        let (version, placing) = (self.session.cluster_version, self.parsed.partition_by.as_ref());
+        let placing = self.parsed.partition_by.as_ref();
         if placing.is_some_and(|placing| placing.columns.is_empty() || !definition.is_keyless()) {
-            return Ok(version >= ClusterVersion::V23 && declared.partitions.len() > 1);
-        }
-        if version < ClusterVersion::V23 && (declared.is_hashed() || declared.subpartitions.is_some()) {
-            return Err(version.unsupported("this form of PARTITION BY", ClusterVersion::V23).into());
+            return Ok(declared.partitions.len() > 1);
         }
         Ok(true)
     }

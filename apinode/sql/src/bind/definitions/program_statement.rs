@@ -5,7 +5,6 @@ use std::sync::Arc;
 use twofold_expr::error::{SqlError, codes as common};
 use twofold_proto::{
     catalog::Purpose,
-    format::ClusterVersion,
     schema::Schema,
     stored_program::{Activation, PROGRAM_BYTES_MAX, ProgramKey, ProgramKind, StoredProgram},
 };
@@ -121,10 +120,6 @@ impl Binder<'_> {
 
     pub(in crate::bind) fn create_program(&self, definition: &Definition) -> Result<Statement, SqlError> {
         let (session, name) = (self.session, &definition.name.name);
-        if session.cluster_version < ClusterVersion::V9 {
-            let feature = "a stored procedure, function or trigger";
-            return Err(session.cluster_version.unsupported(feature, ClusterVersion::V9).into());
-        }
         check_program_name(name)?;
         check_name(name)?;
         let database = self.database_of(&definition.name)?;

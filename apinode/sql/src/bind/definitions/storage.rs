@@ -21,10 +21,6 @@ impl Binder<'_> {
         table: &TableDef,
         definitions: impl IntoIterator<Item = &'d ast::ColumnDef>,
     ) -> Result<(), SqlError> {
-        let version = self.session.cluster_version;
-        if table.is_on_disk() && version < ClusterVersion::V13 {
-            return Err(version.unsupported("a disk table", ClusterVersion::V13).into());
-        }
         refuse([(table.is_on_disk() && table.is_cache(), "eviction (EVICT_LRU) from a disk table")])?;
         for definition in definitions {
             let name = &definition.name.value;

@@ -1,10 +1,7 @@
 //! Statements about views: CREATE, ALTER, DROP and SHOW CREATE VIEW.
 
 use sqlparser::ast;
-use twofold_expr::{
-    collation,
-    error::{SqlError, codes},
-};
+use twofold_expr::error::{SqlError, codes};
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
 
 use super::{define::check_name, view_text::Style};
@@ -56,11 +53,7 @@ impl Binder<'_> {
             query,
             columns,
             lists_columns: !definition.columns.is_empty(),
-            collation: self
-                .session
-                .check_collation(connection.collation)
-                .map_or(collation::name(self.session.collation()), |_| connection.name)
-                .to_owned(),
+            collation: connection.name.to_owned(),
             algorithm: algorithm.unwrap_or("UNDEFINED").to_owned(),
             definer_user: definer.user,
             definer_host: definer.host,

@@ -17,7 +17,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, format::ClusterVersion};
+use twofold_proto::collation::Collation;
 
 use super::{
     collate::strings_of, comparison::Construct, json, names::Names, time_call::timed,
@@ -235,10 +235,7 @@ impl Binder<'_> {
         match function {
             Function::Week if converted.len() == 1 => converted.extend(settings.week_format.map(setting)),
             // In latin1, MySQL gives a case only to the letters of ISO 8859-1.
-            Function::Upper | Function::Lower
-                if self.session.cluster_version >= ClusterVersion::V24
-                    && self.is_latin1(&converted[0], names) =>
-            {
+            Function::Upper | Function::Lower if self.is_latin1(&converted[0], names) => {
                 converted.push(setting(u8::MAX))
             }
             Function::AesEncrypt | Function::AesDecrypt if let Some(mode) = settings.encryption_mode => {

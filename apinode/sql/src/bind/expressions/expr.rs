@@ -175,7 +175,8 @@ impl Binder<'_> {
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {
-                let collation = self.session.check_collation(collation::by_name(&collation.to_string())?)?;
+                let collation =
+                    self.session.collation_for_cluster(collation::by_name(&collation.to_string())?);
                 Ok(bind(expr)?.into_string().collated_by(Some(collation)))
             }
             Ast::TypedString(typed) => self.temporal_literal(typed),

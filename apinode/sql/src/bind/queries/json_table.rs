@@ -66,7 +66,7 @@ impl Binder<'_> {
                     let [charset, collation] = names
                         .each_ref()
                         .map(|name| Some(name.as_ref()?.0.first()?.as_ident()?.value.clone()));
-                    let collation = CharsetClauses { charset, collation }.resolve(self.session)?;
+                    let collation = CharsetClauses { charset, collation }.resolve()?;
                     let collation =
                         collation.filter(|own| twofold_expr::collation::charset(*own).name == "utf8mb4");
                     let other =

@@ -11,7 +11,6 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{Coverage, Purge, TableDef},
-    format::ClusterVersion,
     schema::Schema,
 };
 
@@ -58,7 +57,7 @@ pub(crate) fn partitions_of(table: &Schema) -> Result<Option<LogicalPartitions>,
 /// Sets the [`Coverage`] of a definition. The collations of its columns must be final.
 pub(crate) fn record_coverage(table: &mut TableDef, session: &Session) -> Result<(), SqlError> {
     let mut coverage = None;
-    if table.partitioning.is_some() && session.cluster_version >= ClusterVersion::V24 {
+    if table.partitioning.is_some() {
         let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
         let bound = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
         let condition = Binder::new(&|_| None, session, 0, &parse("DO 0")?).coverage_of(&bound)?;

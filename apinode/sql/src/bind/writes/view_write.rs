@@ -11,10 +11,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::tree::Expr,
 };
-use twofold_proto::{
-    format::ClusterVersion,
-    schema::{Column, ColumnType, Schema, Table},
-};
+use twofold_proto::schema::{Column, ColumnType, Schema, Table};
 
 use super::{
     modify::not_updatable,
@@ -394,10 +391,6 @@ impl Binder<'_> {
         made: &Made,
         algorithm: &str,
     ) -> Result<(), SqlError> {
-        let version = self.session.cluster_version;
-        if version < ClusterVersion::V15 {
-            return Err(version.unsupported("WITH CHECK OPTION", ClusterVersion::V15).into());
-        }
         let has_rows = |select: &Select| select.is_mergeable() && !select.from.sources.is_empty();
         if algorithm != "TEMPTABLE" && matches!(&made.what, What::Parts(parts) if has_rows(&parts[0].select))
         {

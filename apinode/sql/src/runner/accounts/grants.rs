@@ -6,10 +6,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::Context,
 };
-use twofold_proto::{
-    format::ClusterVersion,
-    stored_program::{ProgramKey, ProgramKind},
-};
+use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 
 use super::{
     user::{GRANTS_MAX, TABLE, User},
@@ -115,16 +112,9 @@ pub(crate) fn no_grant(account: &Account) -> SqlError {
     SqlError::new(codes::NO_SUCH_GRANT, text)
 }
 
-/// Checks that an account's grants fit their columns and the cluster version.
-fn check_storable(user: &User, version: ClusterVersion) -> Result<(), SqlError> {
+/// Checks that an account's grants fit their columns.
+fn check_storable(user: &User) -> Result<(), SqlError> {
     let Grants { databases, partial, .. } = &*user.grants;
-    if !partial.is_empty() && version < ClusterVersion::V9 {
-        let feature = "a grant other than ALL on *.* or on a database";
-        return Err(version.unsupported(feature, ClusterVersion::V9).into());
-    }
-    if version < ClusterVersion::V21 && !user.grants.list_columns().is_empty() {
-        return Err(version.unsupported("a privilege on a column", ClusterVersion::V21).into());
-    }
     let names: usize = databases.iter().map(|name| name.chars().count() + 1).sum();
     if names.max(partial.stored().chars().count()) > GRANTS_MAX as usize {
         let what = format!(
@@ -258,7 +248,7 @@ impl Runner {
             let not_granted =
                 || tolerate(change.not_granted(account), clauses.ignores_missing_grant, context);
             change.apply(Arc::make_mut(&mut user.grants), not_granted)?;
-            check_storable(&user, self.handle().cluster_version())?;
+            check_storable(&user)?;
             self.put_user(&user).await?;
         }
         Ok(())

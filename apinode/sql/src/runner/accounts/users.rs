@@ -6,7 +6,6 @@ use twofold_expr::{
     expression::{Context, Level},
     value::Datum,
 };
-use twofold_proto::format::ClusterVersion;
 
 use super::{
     grants::no_grant,
@@ -147,13 +146,6 @@ impl Runner {
             return Ok(Outcome::Rows);
         }
         let mut change = None;
-        let version = self.handle().cluster_version();
-        if version < ClusterVersion::V21 && *clauses != AccountClauses::default() {
-            return Err(SqlError::from(
-                version.unsupported("a role, ACCOUNT LOCK or RENAME USER", ClusterVersion::V21),
-            )
-            .into());
-        }
         let held = identity.grants.global();
         match statement {
             _ if let Some(other) = &clauses.statement => match other {

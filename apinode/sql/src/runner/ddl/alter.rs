@@ -10,13 +10,12 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
+    catalog::TableDef,
     constraint::Revision,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     message::CatalogChange,
     redefine::{Redefinition, ViewRename, displaces_data},
-    schema::{Column, Index, Schema, Table},
+    schema::{Index, Schema, Table},
 };
 
 use super::{
@@ -27,7 +26,7 @@ use crate::{
     bind::{
         AlterMethod, Alteration, ConstraintPlan, TableAlteration, TableName, check_values,
         definitions::{
-            index::{TableChange, cannot_drop, duplicate_name},
+            index::{cannot_drop, duplicate_name},
             partition_values::check_partition_values,
         },
         table_exists,
@@ -141,7 +140,7 @@ impl Runner {
             }
         };
         self.drop_redundant_indexes(&stored).await?;
-        if adds && self.handle().cluster_version() >= ClusterVersion::V23 {
+        if adds {
             // The order is cosmetic, and the statement has succeeded.
             _ = self.list_reused_indexes_last(&stored, old).await;
         }
@@ -241,7 +240,7 @@ impl Runner {
         let handle = self.handle().clone();
         let mut built = pin!(handle.wait_until(table, Awaited::Index(&index.name)));
         let mut is_first = true;
-        while has_entries && handle.cluster_version() >= ClusterVersion::V14 {
+        while has_entries {
             let mut wait = self.table_wait();
             let writers = async {
                 handle.sleep(WRITERS_CHECK).await;
@@ -351,59 +350,6 @@ impl Runner {
             self.check_memory(&alteration.old, &alteration.new).await?;
         }
         self.alter(alteration, context).await
-    }
-
-    /// Runs ALTER TABLE as separate catalog changes, which is all that clusters before version 8 can do.
-    pub(crate) async fn alter_in_steps(
-        &mut self,
-        name: &TableName,
-        changes: &[TableChange],
-        context: &Context<'_>,
-    ) -> Result<(), SqlError> {
-        // If another statement has added columns first, the new indexes would name the wrong ones.
-        let mut moved = false;
-        for change in changes {
-            match change {
-                TableChange::AddColumns { behind, columns, inherits } => {
-                    let mut columns: Vec<_> = columns.iter().map(ColumnDef::from_stored).collect();
-                    self.inherit(&name.database, &mut columns, inherits).await?;
-                    moved |=
-                        self.add_columns(name, columns.iter().map(ColumnDef::to_stored).collect()).await?
-                            != *behind;
-                }
-                TableChange::CreateIndex(index) if moved => {
-                    let text = format!(
-                        "Columns were added to '{name}' concurrently: index '{}' was not created",
-                        index.name
-                    );
-                    return Err(SqlError::new(codes::TABLE_CHANGED, text));
-                }
-                TableChange::CreateIndex(index) => self.create_index(name, index).await?,
-                TableChange::DropIndex(index) => self.drop_index(name, index).await?,
-                TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
-                TableChange::Keep => note_keys(name, context),
-            }
-        }
-        Ok(())
-    }
-
-    /// Gives a table columns, and waits until they can be used; the place of the first.
-    async fn add_columns(&mut self, name: &TableName, columns: Vec<Column>) -> Result<usize, SqlError> {
-        let (handle, column) = (self.handle().clone(), columns[0].name.clone());
-        let before = handle.tables().table(&name.catalog())?.clone();
-        changed(&handle, CatalogChange::AddColumns { table: name.catalog(), columns }).await?;
-        let after = self.patiently(handle.wait_until(&before, Awaited::Column(&column))).await??;
-        Ok(after.column_index(&column).expect("it was waited for").into())
-    }
-
-    /// Gives a table an index, and waits until it is built.
-    async fn create_index(&mut self, name: &TableName, index: &Index) -> Result<(), SqlError> {
-        let handle = self.handle().clone();
-        let before = handle.tables().table(&name.catalog())?.clone();
-        let change = CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() };
-        changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
-        self.patiently(handle.wait_until(&before, Awaited::Index(&index.name))).await??;
-        Ok(())
     }
 
     /// Drops an index, and waits until nobody is refused a value by it.

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use twofold_cluster_client::{request::End, tables::Tables};
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{
-    format::ClusterVersion, ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema,
-};
+use twofold_proto::{ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema};
 
 use crate::{
     bind::{AlterMethod, Define, ProgramDefinition, TableName},
@@ -25,7 +23,7 @@ impl Runner {
         let stored = |name: &TableName| self.stored_name(name).catalog();
         match define {
             Define::Truncate(name) => vec![stored(name)],
-            _ if self.session.cluster_version < ClusterVersion::V14 => Vec::new(),
+
             Define::DropTables { names, .. } => names.iter().map(stored).collect(),
             Define::DropDatabase { name, .. } => {
                 let is_in = |table: &&str| TableName::from_catalog(table).database == *name;
@@ -46,7 +44,6 @@ impl Runner {
             }
             // OPTIMIZE TABLE locks each table when it replaces it.
             Define::Optimize(_)
-            | Define::AlterTable { .. }
             | Define::CreateDatabase { .. }
             | Define::AlterDatabase { .. }
             | Define::CreateTable { .. }
@@ -96,7 +93,7 @@ impl Runner {
         schemas.dedup_by_key(|schema| schema.id);
         let tables: Vec<TableId> = schemas.iter().map(|schema| schema.id).collect();
         let covers = |lock: &ChangeLock| tables.iter().all(|table| lock.tables.contains(table));
-        if tables.is_empty() || !self.has_snapshots() || self.change_lock.as_ref().is_some_and(covers) {
+        if tables.is_empty() || self.change_lock.as_ref().is_some_and(covers) {
             return Ok(());
         }
         self.unlock_change().await;

@@ -18,7 +18,6 @@ use twofold_proto::{
     catalog::{IndexDef, TableDef},
     constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     ids::Epoch,
     message::{CatalogChange, WhenLocked},
     operation::Operation,
@@ -229,7 +228,7 @@ impl Runner {
         let changes = new.added_indexes().map(drop).collect();
         let index = new.added_indexes().next().map(|index| index.name.clone());
         let mut lease = None;
-        if index.is_some() && self.handle().cluster_version() >= ClusterVersion::V23 {
+        if index.is_some() {
             lease = Some(self.lease_constraints(old).await?);
             new.pending_index = index;
         }

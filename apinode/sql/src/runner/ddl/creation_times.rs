@@ -9,7 +9,6 @@ use twofold_cluster_client::{
     tables::{CREATION_TIMES_TABLE, Tables},
 };
 use twofold_proto::{
-    format::ClusterVersion,
     ids::TableId,
     message::CatalogChange,
     operation::{Columns, Operation, OperationKind},
@@ -54,10 +53,7 @@ impl Runner {
                 .collect()
         };
         let (created, dropped) = (only_in(&after, before), only_in(before, &after));
-        if !created.is_empty()
-            && self.handle().cluster_version() >= ClusterVersion::V23
-            && key_of(&after, CREATION_TIMES_TABLE).is_none()
-        {
+        if !created.is_empty() && key_of(&after, CREATION_TIMES_TABLE).is_none() {
             _ = changed(self.handle(), CatalogChange::CreateTable(definition())).await;
         }
         self.on_times(OperationKind::Write, &created).await;

@@ -7,11 +7,8 @@ use std::{
     time::Duration,
 };
 
+use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_cluster_client::tables::Awaited;
-use twofold_cluster_client::{
-    request::{Answer, Operations, Options, Request},
-    scan,
-};
 use twofold_expr::{
     collation,
     error::{SqlError, codes},
@@ -23,7 +20,6 @@ use twofold_proto::{
     catalog_delta::CatalogDelta,
     collation::Collation,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     key::encode_key,
     message::CatalogChange,
     mysql_replication::DATABASES_TABLE as DATABASES,
@@ -41,13 +37,10 @@ use crate::{
     bind::{
         Define, TableName, check_values,
         definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
-        inherit_collation, purge_in_progress, settle_default,
-        table::rows,
-        table_exists,
-        tree::BoundTable,
+        inherit_collation, purge_in_progress, settle_default, table_exists,
         writes::partition_rows::record_coverage,
     },
-    exec::{IndexScan, statement::Compiled},
+    exec::statement::Compiled,
     information::DATABASE as INFORMATION,
     privilege::Privilege,
     runner::{
@@ -125,9 +118,9 @@ pub(crate) async fn changed(handle: &Handle, change: CatalogChange) -> Result<()
     }
 }
 
-/// Drops those of several objects that still exist. That is atomic, unless the cluster version or their number prevents it.
+/// Drops those of several objects that still exist. That is atomic, unless there are too many.
 pub(super) async fn drop_all(handle: &Handle, drops: Vec<CatalogChange>) -> Result<(), Error> {
-    if drops.len() > 1 && handle.cluster_version() >= ClusterVersion::V23 {
+    if drops.len() > 1 {
         match changed(handle, CatalogDelta::dropping(drops.clone())).await {
             Err(error) if error.code == ErrorCode::TooLarge => {}
             result => return result,
@@ -311,7 +304,7 @@ impl Runner {
                     _ => self.define(define, context).await?,
                 };
                 let mut done = Done { affected, ..Done::default() };
-                if matches!(define, Define::Alter(_) | Define::AlterTable { .. }) {
+                if matches!(define, Define::Alter(_)) {
                     let warnings = context.warnings.borrow().count;
                     done.info = format!("Records: {}  Duplicates: 0  Warnings: {warnings}", done.affected);
                 }
@@ -502,9 +495,7 @@ impl Runner {
                 Ok(0)
             }
             Define::Alter(alteration) => self.alter(&alteration.decoded(), context).await,
-            Define::AlterTable { name, changes } => {
-                Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
-            }
+
             Define::Rename { tables, views } => Ok(self.rename(tables, views).await.map(|()| 0)?),
             Define::CreateDatabase { .. }
             | Define::AlterDatabase { .. }
@@ -547,9 +538,6 @@ impl Runner {
         let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
         let schema = self.handle().tables().table(&name.catalog()).map_err(|_| missing())?.clone();
         let truncation = self.truncation(&schema)?;
-        if self.handle().cluster_version() < ClusterVersion::V6 {
-            return self.delete_all(name, &schema).await;
-        }
         self.check_restart()?;
         match changed(self.handle(), truncation).await {
             Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
@@ -561,33 +549,6 @@ impl Runner {
         // The data nodes have passed the statement's lock on to the new table as well.
         self.unlock_change().await;
         counters::discard(self.handle(), &schema).await;
-        Ok(0)
-    }
-
-    /// TRUNCATE before cluster version 6: deletes each row on its own, and resets the AUTO_INCREMENT counter.
-    async fn delete_all(&mut self, name: &TableName, schema: &Arc<Schema>) -> Result<u64, Stop> {
-        let table = BoundTable::new(name.clone(), None, schema.clone());
-        let mut columns = schema.primary_key.clone();
-        columns.sort_unstable();
-        let program = scan::program(&columns, &twofold_proto::filter::FilterBuilder::new(), None);
-        let mut steps = self.handle().scan(IndexScan { schema: schema.clone(), program, ranges: None });
-        while let Some(found) = steps.next(0).await? {
-            let keys = found.iter().map(|result| rows::key(&table, &columns, result?));
-            let keys = keys.collect::<Result<Vec<_>, SqlError>>()?;
-            self.breathe().await?;
-            let delete =
-                |key: Vec<u8>| Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from);
-            let operations = keys.into_iter().map(delete).collect::<Result<Vec<_>, Error>>()?;
-            if operations.is_empty() {
-                continue;
-            }
-            let results = self.handle().execute(Operations::encode(&operations), self.options()).await;
-            // That someone else has deleted one meanwhile is a result, not a failure.
-            if let Some(failure) = results.iter().find_map(Result::err) {
-                return Err(failure.into());
-            }
-        }
-        self.reset_counter(name, 1).await?;
         Ok(0)
     }
 }

@@ -16,7 +16,6 @@ use twofold_proto::{
     catalog::{Purpose, TableDef},
     constraint::Constraints,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     hidden::hidden_name,
     message::CatalogChange,
     mysql_replication::UNLOGGED_NUMBERS,
@@ -73,10 +72,6 @@ impl Runner {
         database: &str,
         is_logged: bool,
     ) -> Result<HiddenTable, SqlError> {
-        let version = self.handle().cluster_version();
-        if version < ClusterVersion::V8 {
-            return Err(version.unsupported("this statement", ClusterVersion::V8).into());
-        }
         let lease = match self.hidden_names.lease.upgrade() {
             Some(lease) => lease,
             None => Rc::new(OwnerLease::acquire(self).await?),
@@ -113,7 +108,6 @@ impl Runner {
     pub(crate) fn can_see(&self, name: &str) -> bool {
         Purpose::of(name).owner().is_none_or(|owner| {
             self.presence.number() == 0
-                || self.handle().cluster_version() < ClusterVersion::V8
                 || self.hidden_names.lease.upgrade().is_some_and(|lease| lease.id == owner)
         })
     }
@@ -135,10 +129,7 @@ async fn remove(thread: &Thread, name: String) -> Result<(), Error> {
 pub(crate) async fn sweep_hidden_tables(thread: Rc<Thread>) {
     loop {
         thread.handle.sleep(SWEEP_EVERY).await;
-        // In earlier versions, a table with such a name belongs to a user. It prevents finalizing.
-        if thread.handle.cluster_version() < ClusterVersion::V8 {
-            continue;
-        }
+
         super::constraints::sweep_constraints(&thread.handle).await;
         let mut by_owner: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let tables = thread.handle.tables();

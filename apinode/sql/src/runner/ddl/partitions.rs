@@ -14,7 +14,6 @@ use twofold_proto::{
     Durability,
     catalog::{Purge, TableDef},
     error::{Error, ErrorCode},
-    format::ClusterVersion,
     schema::{Schema, Table},
 };
 
@@ -22,7 +21,7 @@ use crate::{
     bind::{AlterMethod, TableAlteration, TableName, definitions::partition_change::PartitionWork},
     exec::statement::Compiled,
     parse::text::quoted,
-    runner::{Runner, Severity, Stop, scheduler::expiry::BATCH_ROWS},
+    runner::{Runner, Severity, Stop},
     session::Duty,
 };
 
@@ -143,16 +142,10 @@ impl Runner {
         }
         let resets_counter = condition == ALL_ROWS;
         self.breathe().await?;
-        if self.handle().cluster_version() < ClusterVersion::V23 {
-            while assistant.delete_some("DELETE", name, condition, BATCH_ROWS).await? == BATCH_ROWS {}
-            return self.alter(alteration, context).await.map(drop);
-        }
         // The catalog version makes the text unique, so that a late purge cannot end a later one.
         let (mut marked, version) = (alteration.clone(), self.version().number);
-        let former_partitioning = old.def().partitioning.clone().filter(|former| {
-            self.handle().cluster_version() >= ClusterVersion::V24
-                && marked.new.partitioning.as_ref() != Some(former)
-        });
+        let former_partitioning =
+            old.def().partitioning.clone().filter(|former| marked.new.partitioning.as_ref() != Some(former));
         let purge =
             Purge { condition: format!("{condition} /* {version} */"), former_partitioning, ..purge.clone() };
         marked.new.purge = Some(purge);

@@ -13,7 +13,6 @@ use twofold_proto::{
     constraint::{Constraints, Revision},
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::{PartitionId, TableId, TableSet},
     message::{Report, Subject, Swap},
     metadata_lock::{Barred, MetadataRequest},
@@ -60,10 +59,7 @@ pub(crate) struct Rebuild {
 impl Runner {
     /// Replaces a table by a converted copy, and returns the number of its rows. On failure the table is unchanged.
     pub(crate) async fn rebuild(&mut self, rebuild: Rebuild, context: &Context<'_>) -> Result<u64, Stop> {
-        let (handle, version) = (self.handle().clone(), self.handle().cluster_version());
-        if version < ClusterVersion::V8 {
-            return Err(version.unsupported("rebuilding a table", ClusterVersion::V8).into());
-        }
+        let handle = self.handle().clone();
         self.check_trigger_move(&rebuild.old.name, &rebuild.new.name)?;
         let rename = Redefinition::rename(rebuild.old.table(), rebuild.new.name.clone());
         self.check_renamed_constraints(&[Redefinition {
@@ -243,9 +239,7 @@ impl Host<'_> {
                 self.runner.transaction.discard();
                 return Ok(());
             }
-            Lock::Full if is_long && self.runner.handle().cluster_version() >= ClusterVersion::V14 => {
-                (Lock::Shared, vec![gate(Barred::WritersOfRebuild)])
-            }
+            Lock::Full if is_long => (Lock::Shared, vec![gate(Barred::WritersOfRebuild)]),
             Lock::Shared if progress == Progress::Swapping => {
                 (Lock::Full, vec![gate(Barred::AllOfRebuild), MetadataRequest::Drain])
             }

@@ -68,8 +68,7 @@ impl Runner {
             }
             ProgramDefinition::Drop { key, missing, if_exists } => {
                 match self.change_programs(ProgramChange::Drop(key.clone())).await {
-                    // Before cluster version 9 there are no programs.
-                    Err(error) if matches!(error.code, ErrorCode::NoSuchTable | ErrorCode::NotSupported) => {}
+                    Err(error) if error.code == ErrorCode::NoSuchTable => {}
                     other => return Ok(other?),
                 }
                 if !if_exists {

@@ -11,7 +11,6 @@ use twofold_expr::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     metadata_lock,
     operation::Operation,
 };
@@ -97,9 +96,7 @@ impl Runner {
         machine: &Machine<'_>,
     ) -> Option<(Rc<Translated>, Rc<Compiled>)> {
         let (loaded, version, scope) = (invocation.loaded, invocation.version, &invocation.scope);
-        let is_possible = self.session.cluster_version >= ClusterVersion::V16
-            && self.programs.frozen_now.is_none()
-            && self.can_call_routine();
+        let is_possible = self.programs.frozen_now.is_none() && self.can_call_routine();
         let number = loaded.program.statement_at(machine.position()).filter(|_| is_possible)?;
         let statement = loaded.binding(number, version, scope)?.statement;
         if !(uses_tables(&statement) || matches!(**statement, Statement::Call(_)))

@@ -11,7 +11,7 @@ mod vectors;
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_expr::value::Datum;
-use twofold_proto::{format::ClusterVersion, ids::TableId, replication::Role, schema::Schema, time::Time};
+use twofold_proto::{ids::TableId, replication::Role, schema::Schema, time::Time};
 
 use super::{Runner, Severity, Stop, Thread};
 use crate::bind::TableName;
@@ -44,9 +44,6 @@ pub(super) async fn run(thread: Rc<Thread>) {
         (None, BTreeMap::<TableId, Due>::new(), events::Events::default());
     loop {
         handle.sleep(TICK).await;
-        if handle.cluster_version() < ClusterVersion::V21 {
-            continue;
-        }
         let catalog = handle.tables();
         if version.replace(catalog.version) != Some(catalog.version) {
             let due =

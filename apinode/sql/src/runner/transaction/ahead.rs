@@ -11,7 +11,7 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, Isolation};
 use twofold_expr::{error::SqlError, expression::Context};
-use twofold_proto::{failure::Failure, format::ClusterVersion, ids::TableSet};
+use twofold_proto::{failure::Failure, ids::TableSet};
 
 use super::{metadata_locks::WantedTable, open::EarlyHold};
 use crate::{
@@ -72,7 +72,6 @@ impl Runner {
             && self.table_locks.is_none()
             // An abandoned query would leave its snapshot unconfirmed.
             && self.time_limit.is_none()
-            && self.session.cluster_version >= ClusterVersion::V23
             && self.session.takes_shortcuts()
     }
 

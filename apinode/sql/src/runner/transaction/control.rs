@@ -26,21 +26,11 @@ impl Runner {
         transaction: &Transaction,
         context: &Context<'_>,
     ) -> Result<(), SqlError> {
-        let warn = |text: &str| {
-            let warning = SqlError::new(codes::NOT_SUPPORTED, text);
-            context.warnings.borrow_mut().push(Level::Warning, warning);
-        };
         match transaction {
             Transaction::Begin { read_only, snapshot } => {
                 self.commit_and_unlock().await?;
-                if *snapshot && !self.has_snapshots() {
-                    warn(
-                        "Snapshots require cluster version 6: each statement reads the latest committed data",
-                    );
-                    self.session.next_isolation = Some(Isolation::ReadCommitted);
-                }
                 self.begin(*read_only);
-                if *snapshot && self.has_snapshots() {
+                if *snapshot {
                     Box::pin(self.begin_snapshot(context)).await?;
                 }
             }
@@ -61,11 +51,7 @@ impl Runner {
             }
             Transaction::LockTables | Transaction::LockBaseTables(_) => {
                 self.commit_and_unlock().await?;
-                if !self.has_snapshots() {
-                    warn(
-                        "LOCK TABLES takes no locks before cluster version 6: other sessions can still write",
-                    );
-                } else if let Transaction::LockBaseTables(tables) = transaction {
+                if let Transaction::LockBaseTables(tables) = transaction {
                     Box::pin(self.lock_tables(tables)).await?;
                 }
                 self.session.locked_tables = true;
@@ -162,9 +148,8 @@ impl Runner {
     fn open_transaction(&mut self, read_only: bool) {
         let level = self.next_isolation();
         self.session.next_isolation = None;
-        let reads_snapshot = level == Isolation::RepeatableRead
-            && self.has_snapshots()
-            && (read_only || self.session.is_repeatable_read_snapshot());
+        let reads_snapshot =
+            level == Isolation::RepeatableRead && (read_only || self.session.is_repeatable_read_snapshot());
         self.transaction.open = Some(self.new_transaction(level, read_only, reads_snapshot));
     }
 

@@ -13,7 +13,6 @@ use twofold_expr::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::TableId,
     message::{Optimistic, WhenLocked},
     metadata_lock::{Binding, Intent, MetadataRequest},
@@ -47,7 +46,7 @@ const TYPICAL_REQUEST_BYTES: usize = 256;
 /// What the running statement has to do with metadata locks.
 #[derive(Default)]
 pub(crate) struct Metadata {
-    /// `None` before cluster version 14, and for the requests of schema changes and of internal sessions.
+    /// `None` for the requests of schema changes and of internal sessions.
     pub binding: Option<Binding>,
     /// Holds the tables of a statement that has no transaction.
     pub holder: Option<Open>,
@@ -160,12 +159,7 @@ impl TableWait {
         encoder: Encoder<'_>,
     ) -> Result<(), Failure> {
         loop {
-            // Without metadata locks, nothing would keep the request's place between two slices.
-            let slice = match self.client.cluster_version() >= ClusterVersion::V14 {
-                true if self.is_shown => SLICE,
-                true => FIRST_SLICE,
-                false => Duration::MAX,
-            };
+            let slice = if self.is_shown { SLICE } else { FIRST_SLICE };
             let timeout = self.deadline.map(|end| end.since(self.client.now()).min(slice));
             let handle = scoped(&self.client, Locking { timeout, ..self.locking });
             match open.run_bound(handle.as_ref().unwrap_or(&self.client), requests, End::Stay, encoder).await
@@ -237,8 +231,7 @@ fn writes_ranges(statement: &Statement, context: &Context<'_>) -> bool {
 impl Runner {
     /// The binding for the operations of a statement.
     pub(crate) fn binding_of(&self, statement: &Compiled) -> Option<Binding> {
-        let is_bound = self.session.cluster_version >= ClusterVersion::V14
-            && !matches!(**statement, Statement::Define(_));
+        let is_bound = !matches!(**statement, Statement::Define(_));
         statement.origin().filter(|_| is_bound).map(|origin| Binding {
             catalog: origin.catalog,
             waits_to_read: self.session.has_mysql_rules(),
@@ -328,7 +321,6 @@ impl Runner {
     pub(crate) fn may_defer_hold(&self, statement: &Compiled) -> bool {
         matches!(**statement, Statement::Select(_))
             && self.transaction.open.is_none()
-            && self.session.cluster_version >= ClusterVersion::V23
             && self.session.takes_shortcuts()
     }
 

@@ -12,7 +12,6 @@ use twofold_expr::expression::Context;
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     limits::ROW_BYTES_MAX,
     message::WhenLocked,
     metadata_lock::{Binding, Intent},
@@ -136,7 +135,6 @@ impl Runner {
             && self.table_locks.is_none()
             && !self.session.is_replica
             && self.session.takes_shortcuts()
-            && self.handle.cluster_version() >= ClusterVersion::V20
             && self.handle.tables().with_id(operations[0].table).is_some_and(is_plain)
     }
 
@@ -166,8 +164,7 @@ impl Runner {
         row: &Operation,
         snapshot: Option<&dyn Snapshot>,
     ) -> Result<Option<Results>, Failure> {
-        let is_supported = self.handle.cluster_version() >= ClusterVersion::V16;
-        let Some(binding) = self.metadata.binding.filter(|_| is_supported) else { return Ok(None) };
+        let Some(binding) = self.metadata.binding else { return Ok(None) };
         // Two direct reads cost less than one request to a coordinator.
         if self.handle.host().has_only_local_primaries() {
             return Ok(None);
@@ -200,7 +197,7 @@ impl Runner {
 
     /// Whether coordinators may lock and write rows by their entries for this session.
     pub(super) fn follows_entries(&self) -> bool {
-        self.session.takes_shortcuts() && self.handle.cluster_version() >= ClusterVersion::V23
+        self.session.takes_shortcuts()
     }
 
     /// Like [`Runner::send_lookups`], for one entry and its row, which the open transaction locks.

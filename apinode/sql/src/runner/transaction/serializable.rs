@@ -1,16 +1,13 @@
 //! Which statements are transactions of their own because the session is SERIALIZABLE or REPEATABLE READ.
 
-use twofold_expr::expression::Context;
-
-use super::metadata_locks::is_by_key;
 use crate::{
     bind::tree::{NewRows, Statement},
-    runner::run::{Runner, has_sources},
+    runner::run::Runner,
 };
 
 impl Runner {
     /// Whether a statement has to be a transaction of its own to see one moment alone: it reads several rows, one after the other.
-    pub(crate) fn needs_transaction(&self, statement: &Statement, context: &Context<'_>) -> bool {
+    pub(crate) fn needs_transaction(&self, statement: &Statement) -> bool {
         if self.transaction.open.is_some()
             || !self.session.autocommit
             || self.next_isolation().is_read_committed()
@@ -18,9 +15,6 @@ impl Runner {
             return false;
         }
         match statement {
-            Statement::Select(select) => {
-                !self.has_snapshots() && has_sources(select) && !is_by_key(statement, context)
-            }
             Statement::Insert(insert) => {
                 matches!(insert.source, NewRows::Select(_)) || !insert.given.is_empty()
             }

@@ -10,7 +10,6 @@ use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::{Epoch, TableSet},
     message::Optimistic,
     operation::Operation,
@@ -61,11 +60,6 @@ impl Snapshot for OpenSnapshot {
 }
 
 impl Runner {
-    /// Whether the cluster version allows snapshots and lock options.
-    pub(crate) fn has_snapshots(&self) -> bool {
-        self.handle().cluster_version() >= ClusterVersion::V6
-    }
-
     /// The level of the next transaction.
     pub(crate) fn next_isolation(&self) -> Isolation {
         self.session.next_isolation.or(self.transaction.statement_level).unwrap_or(self.session.isolation)
@@ -73,7 +67,6 @@ impl Runner {
 
     pub(crate) fn read_consistency(&self) -> Consistency {
         match &self.transaction.open {
-            _ if !self.has_snapshots() => Consistency::Latest,
             Some(open) if open.reads_snapshot => Consistency::Transaction,
             None if !self.next_isolation().is_read_committed() => Consistency::StrictStatement,
             _ => Consistency::Statement,

@@ -16,7 +16,6 @@ use std::{
 
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
-    format::ClusterVersion,
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
     message::{BEGIN, COMMIT, SERIALIZABLE, TransactionState},
     operation::{LARGE_OPERATION_BODY_MAX, OperationRef},
@@ -171,17 +170,13 @@ impl Client {
                 return Err(Error::new(ErrorCode::TooLarge, text));
             }
             self.partitions()?;
-            if self.cluster_version < ClusterVersion::V7 {
-                let error = self.cluster_version.unsupported("a row of more than 1 MiB", ClusterVersion::V7);
-                return Err(Error { code: ErrorCode::RowTooLarge, ..error });
-            }
             Ok(())
         })
     }
 
     /// Whether a request that was refused as `RowTooBig` can become a job.
     pub(super) fn may_start_job(&self, token: u64) -> bool {
-        self.cluster_version >= ClusterVersion::V7 && !self.jobs.has_asked(token)
+        !self.jobs.has_asked(token)
     }
 
     fn start_job<F: Future<Output = Answer> + Send + 'static>(

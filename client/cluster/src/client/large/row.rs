@@ -8,7 +8,6 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate, evaluate_with},
     failure::Failure,
-    format::ClusterVersion,
     ids::{TableId, TableSet, Version},
     large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
@@ -345,12 +344,11 @@ impl Job {
         via: Via,
     ) -> Result<Option<Binding>, Failure> {
         let Some(evaluator) = self.evaluator else { return Ok(None) };
-        let (catalog, version) =
-            self.port.with(|client| (client.catalog.clone(), client.cluster_version)).await;
+        let catalog = self.port.with(|client| client.catalog.clone()).await;
         // After a dropped column, they number columns differently, and the write is refused.
         let table = catalog.table_by_id(schema.id).filter(|table| table.oldest_version() <= schema.version);
         let checks = table.map_or(&[][..], |table| &table.constraints.checks);
-        if checks.is_empty() || version < ClusterVersion::V23 {
+        if checks.is_empty() {
             return Ok(None);
         }
         for check in checks.iter().filter(|check| check.state != CheckState::NotEnforced) {

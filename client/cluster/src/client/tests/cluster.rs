@@ -44,20 +44,18 @@ fn it_asks_the_management_nodes_and_then_meets_every_worker() {
 }
 
 #[test]
-fn a_cluster_without_a_view_is_not_mistaken_for_one_of_an_old_version() {
+fn a_cluster_without_a_view_has_no_schema() {
     let mut net = Net::new(setup());
-    let refusals = |net: &mut Net| {
+    let refusal = |net: &mut Net| {
         net.effects.clear();
         net.submit(1, Request::Schema);
-        [net.failure().error.code, net.client.require(ClusterVersion::V6, "snapshots").unwrap_err().code]
+        net.failure().error.code
     };
     net.step(Input::Timer);
     net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
-    assert_eq!(refusals(&mut net), [ErrorCode::NotServing; 2]);
+    assert_eq!(refusal(&mut net), ErrorCode::NotServing);
     net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
-    assert_eq!(refusals(&mut net), [ErrorCode::NotServing; 2]);
-    net.see_view(vec![member(11, life(11, 1), 1)]);
-    assert_eq!(refusals(&mut net), [ErrorCode::NotSupported; 2]);
+    assert_eq!(refusal(&mut net), ErrorCode::NotServing);
 }
 
 #[test]
@@ -298,7 +296,7 @@ fn a_change_that_was_lost_and_had_been_done_is_done() {
 }
 
 fn publish(net: &mut Net, catalog: &Catalog) {
-    net.tell(SECOND, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::V7, catalog)));
+    net.tell(SECOND, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::V24, catalog)));
 }
 
 fn next_change(net: &mut Net) -> Option<CatalogChange> {
@@ -306,10 +304,10 @@ fn next_change(net: &mut Net) -> Option<CatalogChange> {
 }
 
 /// A client with table `t` in catalog 4, whose management node has restarted before answering a change.
-fn after_losing(lost: &CatalogChange, version: ClusterVersion) -> Net {
+fn after_losing(lost: &CatalogChange) -> Net {
     let mut net = Net::ready(1);
     publish(&mut net, &Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() });
-    net.client.cluster_version = version;
+
     net.submit(7, Request::Change(lost.clone()));
     settle(&mut net);
     assert!(change(&mut net, FIRST).is_some());
@@ -322,7 +320,7 @@ fn after_losing(lost: &CatalogChange, version: ClusterVersion) -> Net {
 
 /// Commits the barrier of a lost change as this catalog.
 fn after_barrier(lost: &CatalogChange, catalog: &Catalog) -> Net {
-    let mut net = after_losing(lost, ClusterVersion::NEWEST);
+    let mut net = after_losing(lost);
     assert_eq!(next_change(&mut net), Some(rename(&[])));
     answer_change(&mut net, SECOND, 0, Ok(catalog.version));
     assert_eq!(net.answers(), []);
@@ -426,8 +424,8 @@ fn a_lost_change_succeeds_only_if_the_catalog_shows_its_effect() {
 #[test]
 fn a_lost_change_without_a_barrier_has_an_unknown_outcome() {
     let lost = CatalogChange::DropTable("t".into());
-    assert_eq!(after_losing(&lost, ClusterVersion::V7).failure().error.code, ErrorCode::OutcomePending);
-    let mut net = after_losing(&lost, ClusterVersion::V8);
+
+    let mut net = after_losing(&lost);
     answer_change(&mut net, SECOND, 0, Err(Error::new(ErrorCode::Overloaded, "busy")));
     assert_eq!(net.failure().error.code, ErrorCode::OutcomePending);
 }
@@ -485,7 +483,7 @@ fn it_follows_changed_management_nodes_and_ignores_older_lists() {
     let mut revised = original.clone();
     (revised.roster.revision, revised.management_nodes) = (4, vec![node(2), node(3)]);
     for config in [&revised, &original] {
-        net.tell(SECOND, Kind::ConfigOrd, |out| out.extend(format::encode(ClusterVersion::V11, config)));
+        net.tell(SECOND, Kind::ConfigOrd, |out| out.extend(format::encode(ClusterVersion::V24, config)));
     }
     let links = &net.client.links;
     assert!(links.ids().map(|id| links.get(id).unwrap().peer().node.0).eq([2, 3]));

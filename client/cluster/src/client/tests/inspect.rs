@@ -2,7 +2,6 @@
 
 use twofold_proto::{
     disk_table::DiskTableReport,
-    format::ClusterVersion,
     message::{FragmentReport, InspectConf, InspectReq, Report, Subject},
 };
 
@@ -57,13 +56,8 @@ fn workers_are_asked_until_they_have_told_all() {
 }
 
 #[test]
-fn disk_tables_are_inspected_from_cluster_version_13() {
+fn disk_tables_are_inspected() {
     let mut net = Net::ready(1);
-    net.client.cluster_version = ClusterVersion::V12;
-    net.submit(1, Request::Inspect(Some(Subject::DiskTables)));
-    assert!(inspected(&mut net).reports.is_empty());
-
-    net.client.cluster_version = ClusterVersion::V13;
     net.submit(2, Request::Inspect(Some(Subject::DiskTables)));
     for node in [11, 12] {
         let answer = (

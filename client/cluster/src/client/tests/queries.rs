@@ -42,19 +42,15 @@ fn summary(body: &[u8]) -> (Vec<u16>, Vec<u8>, &[u8]) {
 }
 
 impl Scan {
-    fn at(version: ClusterVersion, query: Query) -> Scan {
+    fn new(query: Query) -> Scan {
         let mut net = Net::ready(1);
         let catalog =
             Catalog { version: 1, tables: vec![query.schema.table().clone()], ..Catalog::default() };
         net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| {
-            out.put(&format::encode(version, &catalog))
+            out.put(&format::encode(ClusterVersion::OLDEST, &catalog))
         });
         let streams = Streams::new(1, query, PARTITIONS, StepLimits::default()).unwrap();
         Scan { net, streams, submitted: Vec::new(), replies: Vec::new() }
-    }
-
-    fn new(query: Query) -> Scan {
-        Scan::at(ClusterVersion::V5, query)
     }
 
     /// Passes requests and answers between the scan and the client until both wait for a worker.
@@ -206,15 +202,6 @@ fn an_unknown_table_is_retried_only_while_the_client_knows_it() {
         scan.net.tell(worker(11), Kind::QueryRef, |out| refusal.encode(out));
         assert_eq!(scan.run(), result);
         scan.net.pass(5);
-    }
-}
-
-#[test]
-fn nothing_is_sent_before_cluster_version_5() {
-    for source in [QuerySource::Table, ranges(&[Some(0)])] {
-        let mut scan = Scan::at(ClusterVersion::V4, query(source));
-        assert_eq!(scan.run(), Err(ErrorCode::NotSupported));
-        assert_eq!(scan.net.arrived(11, 0), []);
     }
 }
 

@@ -665,7 +665,7 @@ fn an_age_that_no_attempt_can_have_is_brought_into_bounds() {
 /// Statement 2 of an open transaction is refused for a large value, while statement 3 waits.
 fn refused_for_a_large_value() -> Net {
     let mut net = open();
-    net.client.cluster_version = ClusterVersion::V7;
+
     net.submit(2, Request::Statement(statement(2, &[write(0)], End::Stay)));
     net.submit(3, Request::Statement(statement(3, &[read(0)], End::Stay)));
     let sent = net.one_statement(11);

@@ -1,9 +1,6 @@
 //! Hands the worker's rows to the disk for a checkpoint: first those that have changed, then a stretch of the [sweep](super::sweep).
 
-use twofold_proto::{
-    format::ClusterVersion,
-    ids::{Epoch, PartitionId},
-};
+use twofold_proto::ids::{Epoch, PartitionId};
 use twofold_storage::{
     disk::redo::{continuation, put_rows, put_stubs},
     store::Changes,
@@ -80,7 +77,7 @@ impl Redo {
             return;
         };
         let Stage::Withheld(budget) = walk.stage else { return };
-        let changes = if cx.version >= ClusterVersion::V16 { cx.store.take_changes() } else { None };
+        let changes = cx.store.take_changes();
         walk.stage = changes.map(Stage::Changes).unwrap_or_else(|| {
             self.sweep.restart();
             Stage::Sweeping { from: self.sweep.position, until: None }

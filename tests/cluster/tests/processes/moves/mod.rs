@@ -181,8 +181,7 @@ fn bad_requests_are_refused_and_a_change_can_be_controlled() {
 #[test]
 fn data_of_release_0_1_0_moves_after_finalizing() {
     let cluster = upgrade::open("0.1.0");
-    expect(&cluster, "group remove 0", 1, "twofold upgrade finalize");
-    expect(&cluster, "upgrade finalize", 0, "finalized");
+
     cluster.done(&["remove-group", "0"]);
     upgrade::check(&cluster, "0.1.0");
 }

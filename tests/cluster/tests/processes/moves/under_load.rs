@@ -68,7 +68,7 @@ fn a_cluster_grows_and_shrinks() {
 #[test]
 fn a_cluster_of_release_0_1_0_grows_and_shrinks() {
     let cluster = upgrade::open("0.1.0");
-    expect(&cluster, "upgrade finalize", 0, "finalized");
+
     let total: u64 = partitions(&cluster).iter().map(|[_, count]| count).sum();
     let added = ["data1", "data4", "data2", "data6"].map(|victim| ("add-group", victim));
     let removed = [

@@ -12,7 +12,6 @@ use twofold_proto::{
     config::{ClusterConfig, DEFAULT_SNAPSHOT_MEMORY},
     error::{ErrorClass, ErrorCode},
     failure::Failure,
-    format::ClusterVersion,
     ids::TableSet,
     message::CatalogChange,
     operation::{Change, Operation},
@@ -266,7 +265,7 @@ impl Work for Snapshots {
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         match user.random.below(100) {
             0 | 1 if !self.races_seals => self.change_table(user),
-            2..10 if user.version >= ClusterVersion::V6 => self.open(user),
+            2..10 => self.open(user),
             _ => self.write(user),
         }
     }
@@ -307,7 +306,7 @@ impl Work for Snapshots {
                     }
                 }
                 // Some participants may not know the decision yet.
-                if user.version >= ClusterVersion::V6 && !user.ending && user.random.one_in(12) {
+                if !user.ending && user.random.one_in(12) {
                     return self.open(user);
                 }
                 Step::Rest
