@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-SOURCES = Path("apinode/sql/src")
+SOURCES = Path("sql/runner/src")
 STAGES = ["parse", "bind", "plan", "exec", "runner"]
 
 Module = tuple[str, ...]

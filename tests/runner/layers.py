@@ -30,16 +30,16 @@ LANES = {
 # Their unit tests have no real timers, so they can run at idle priority.
 PURE_CRATES = {
     "proto",
-    "expr",
-    "redis",
+    "sql/expr",
+    "redis/types",
     "storage",
     "datanode",
     "mgmnode",
     "apinode",
     "client/cluster",
-    "apinode/sql",
-    "binlog",
-    "client/stream",
+    "sql/runner",
+    "replication/binlog",
+    "replication/stream",
     "tests/fuzz",
     "tests/sim",
     "tests/model",
@@ -128,7 +128,7 @@ def sql_jobs() -> Iterator[Job]:
         arguments[f"extended fresh statements {part}/10"] = "generated --count 20000"
         arguments[f"extended fresh schedules {part}/10"] = "generated-schedules --count 2000"
     for name, words in arguments.items():
-        yield replace(job(f"sql {name}", f"tests/sql/run {words}"), sources=("tests/sql/", "apinode/sql/", "expr/"))
+        yield replace(job(f"sql {name}", f"tests/sql/run {words}"), sources=("tests/sql/", "sql/"))
 
 
 def client_jobs() -> Iterator[Job]:

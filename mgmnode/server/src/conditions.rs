@@ -1,7 +1,7 @@
 //! The conditions that need an operator, found in the metrics of the nodes.
 //!
 //! `twofold status`, `twofold doctor` and the console show this list. Each rule has an alert of the same name and with the same remedy in
-//! `monitoring/alerts.yml`, which a test checks.
+//! `packaging/monitoring/alerts.yml`, which a test checks.
 
 use std::{collections::BTreeMap, io};
 
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn each_rule_has_an_alert_with_the_same_remedy() {
-        let alerts = include_str!("../../../monitoring/alerts.yml");
+        let alerts = include_str!("../../../packaging/monitoring/alerts.yml");
         for Rule { name, remedy, .. } in RULES {
             let alert = alerts.split("- alert: ").find(|alert| alert.lines().next() == Some(name));
             let action =

@@ -1,4 +1,4 @@
-"""Prometheus with the rules of monitoring/, at a cluster that works."""
+"""Prometheus with the rules of packaging/monitoring/, at a cluster that works."""
 
 import json
 import os
@@ -76,13 +76,13 @@ def test_no_alert_fires_where_all_is_well():
 
 
 def test_each_alert_is_tested():
-    with open("monitoring/alerts_test.yml") as file:
+    with open("packaging/monitoring/alerts_test.yml") as file:
         tested = set(re.findall(r'alertname="(\w+)"', file.read()))
     assert tested == {rule["name"] for rule in ask("rules")["groups"][0]["rules"]}
 
 
 def test_each_panel_has_something_to_show():
-    with open("monitoring/dashboard.json") as file:
+    with open("packaging/monitoring/dashboard.json") as file:
         panels = json.load(file)["panels"]
     queries = {target["expr"]: panel["title"] for panel in panels for target in panel["targets"]}
     queries = {query: title for query, title in queries.items() if not OPTIONAL.search(query)}
@@ -158,11 +158,11 @@ def config():
     """The example, for the nodes that there are."""
     ports = {"management": "web_port", "data": "port", "api": "metrics_port"}
     targets = [f"127.0.0.1:{node['ports'][ports[node['kind']]]}" for node in nodes()]
-    with open("monitoring/prometheus.yml") as file:
+    with open("packaging/monitoring/prometheus.yml") as file:
         example = file.read()
     changed = re.sub(r"targets:\n( +- .*\n)+", f"targets: {json.dumps(targets)}\n", example)
     changed = re.sub(r"# (scheme|tls_config):", r"\1:", changed).replace("client/", f"{os.environ['TWOFOLD_TLS']}/")
-    return changed.replace("15s", "1s").replace("alerts.yml", os.path.abspath("monitoring/alerts.yml"))
+    return changed.replace("15s", "1s").replace("alerts.yml", os.path.abspath("packaging/monitoring/alerts.yml"))
 
 
 with tempfile.TemporaryDirectory() as directory:

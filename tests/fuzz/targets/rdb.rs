@@ -16,7 +16,7 @@ const CHECKSUM_BYTES: usize = 8;
 /// Each payload that was recorded from a real server, without its checksum, and a file with that value.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    for line in include_str!("../../../redis/src/rdb/payloads.txt").lines() {
+    for line in include_str!("../../../redis/types/src/rdb/payloads.txt").lines() {
         let hex = line.rsplit('|').next().unwrap();
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         let payload: Vec<u8> = (0..hex.len() - 2 * CHECKSUM_BYTES).step_by(2).map(byte).collect();

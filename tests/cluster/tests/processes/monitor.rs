@@ -66,8 +66,8 @@ fn backups_and_links_are_reported() {
     );
 
     let rules = concat!(
-        include_str!("../../../../monitoring/alerts.yml"),
-        include_str!("../../../../monitoring/dashboard.json")
+        include_str!("../../../../packaging/monitoring/alerts.yml"),
+        include_str!("../../../../packaging/monitoring/dashboard.json")
     );
     for name in rules.split(|c: char| !c.is_alphanumeric() && c != '_') {
         if name.starts_with("twofold_backup_") || name.starts_with("twofold_replication_") {

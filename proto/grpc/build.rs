@@ -1,10 +1,10 @@
-//! Compiles every `.proto` file of `proto/grpc`, without protoc.
+//! Compiles every `.proto` file of this directory, without protoc.
 
 use std::{error::Error, path::PathBuf};
 
 use prost::Message;
 
-const DEFINITIONS: &str = "../proto/grpc";
+const DEFINITIONS: &str = env!("CARGO_MANIFEST_DIR");
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={DEFINITIONS}");
