@@ -1,5 +1,6 @@
 //! Users: who they are, from where they come, what they may use; and what statements say about them.
 
+use crate::role::{RoleChoice, RoleStatement};
 use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
 use twofold_expr::{
@@ -257,6 +258,34 @@ pub enum AccountStatement {
     Flush,
     /// ALTER INSTANCE RELOAD TLS.
     ReloadTls,
+    /// A statement about roles.
+    Role(RoleStatement),
+}
+
+/// The clauses that several statements about accounts share.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccountClauses {
+    /// ACCOUNT LOCK or UNLOCK.
+    pub is_locked: Option<bool>,
+    /// Whether CREATE or DROP has ROLE in place of USER.
+    pub names_roles: bool,
+    /// IF EXISTS in REVOKE.
+    pub ignores_missing_grant: bool,
+    /// IGNORE UNKNOWN USER in REVOKE.
+    pub ignores_missing_user: bool,
+    /// The privileges on columns that a GRANT or REVOKE lists, with the names of the columns.
+    pub on_columns: Vec<(String, crate::privilege::Privilege)>,
+    /// DEFAULT ROLE, or USING in SHOW GRANTS.
+    pub roles: Option<RoleChoice>,
+}
+
+/// A statement about accounts, with its clauses.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AccountCommand {
+    /// The statement.
+    pub statement: AccountStatement,
+    /// Its clauses.
+    pub clauses: AccountClauses,
 }
 
 #[cfg(test)]

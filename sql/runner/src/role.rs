@@ -10,7 +10,6 @@ use twofold_expr::error::{SqlError, codes};
 use crate::{
     account::{Account, Grants, Who},
     parse::text::quoted,
-    privilege::Privilege,
 };
 
 /// The most roles that are granted to one account.
@@ -28,41 +27,31 @@ pub enum RoleChoice {
     AllExcept(Vec<Account>),
 }
 
-/// A statement that [`AccountStatement`](crate::account::AccountStatement) has no variant for.
+/// A statement about the roles that accounts have.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum RoleStatement {
+pub enum RoleStatement {
+    /// GRANT.
     Grant {
+        /// The roles.
         roles: Vec<Account>,
+        /// The grantees.
         users: Vec<Who>,
+        /// WITH ADMIN OPTION.
         is_admin: bool,
     },
+    /// REVOKE.
     Revoke {
+        /// The roles.
         roles: Vec<Account>,
+        /// The grantees.
         users: Vec<Who>,
     },
+    /// SET DEFAULT ROLE.
     SetDefault(RoleChoice, Vec<Who>),
+    /// SET ROLE.
     Activate(RoleChoice),
     /// RENAME USER.
     Rename(Vec<(Who, Who)>),
-}
-
-/// The parts of a statement about accounts that its released type has no place for.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct AccountClauses {
-    /// ACCOUNT LOCK or UNLOCK.
-    pub is_locked: Option<bool>,
-    /// Whether CREATE or DROP has ROLE in place of USER.
-    pub names_roles: bool,
-    /// IF EXISTS in REVOKE.
-    pub ignores_missing_grant: bool,
-    /// IGNORE UNKNOWN USER in REVOKE.
-    pub ignores_missing_user: bool,
-    /// The privileges on columns that a GRANT or REVOKE lists, with the names of the columns.
-    pub on_columns: Vec<(String, Privilege)>,
-    /// DEFAULT ROLE, or USING in SHOW GRANTS.
-    pub roles: Option<RoleChoice>,
-    /// The actual statement, if the parsed one is an empty GRANT.
-    pub statement: Option<RoleStatement>,
 }
 
 /// How a role is granted to an account.

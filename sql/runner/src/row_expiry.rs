@@ -12,8 +12,7 @@ use twofold_proto::{
     time::ClusterTime,
 };
 
-/// Its values are Unix times in milliseconds, or NULL for a row that does not expire.
-pub const COLUMN: &str = "_expiry_ms";
+pub use crate::parse::expiry::COLUMN;
 
 /// With any options, `mysqldump` and `mariadb-dump` first send a statement that begins like this, and so does `twofold export`.
 pub const DUMP_BEGINNING: &str = "SET @@SQL_MODE='";

@@ -34,6 +34,7 @@ use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
     privilege::Privilege,
 };
+use crate::parse::ast::Isolation;
 use twofold_proto::mysql_replication::BinaryLog;
 
 /// The version that clients are told. They take what begins with 8 for a server of MySQL's dialect with all that is new in it.
@@ -53,47 +54,6 @@ pub(crate) const ENGINE: &str = "InnoDB";
 /// The highest value of `query_memory`, in bytes.
 pub const QUERY_MEMORY_MAX: usize = 1 << 40;
 const QUERY_MEMORY: &str = "query_memory";
-
-/// What a transaction's reads are protected from, as MySQL names it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Isolation {
-    /// Plain reads take no locks.
-    ReadCommitted,
-    /// Every read is a locking read.
-    Serializable,
-    /// Reads see one snapshot, or the transaction is serializable; see [`Session::is_repeatable_read_snapshot`].
-    RepeatableRead,
-    /// Behaves as [`Isolation::ReadCommitted`]. Drivers expect to read back the level that they set.
-    ReadUncommitted,
-}
-
-impl Isolation {
-    /// Whether each statement reads the latest committed rows.
-    pub(crate) fn is_read_committed(self) -> bool {
-        matches!(self, Isolation::ReadCommitted | Isolation::ReadUncommitted)
-    }
-
-    /// As `@@transaction_isolation` has it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Isolation::ReadUncommitted => "READ-UNCOMMITTED",
-            Isolation::ReadCommitted => "READ-COMMITTED",
-            Isolation::Serializable => "SERIALIZABLE",
-            Isolation::RepeatableRead => "REPEATABLE-READ",
-        }
-    }
-
-    /// By the name of a level.
-    pub fn from_name(name: &str) -> Option<Isolation> {
-        match name.to_uppercase().replace(' ', "-").as_str() {
-            "READ-UNCOMMITTED" => Some(Isolation::ReadUncommitted),
-            "READ-COMMITTED" => Some(Isolation::ReadCommitted),
-            "REPEATABLE-READ" => Some(Isolation::RepeatableRead),
-            "SERIALIZABLE" => Some(Isolation::Serializable),
-            _ => None,
-        }
-    }
-}
 
 /// Whose connection it is.
 #[derive(Clone, Debug)]

@@ -616,7 +616,7 @@ impl Connection {
             self.prepared.get(number, "prepare")?.bound = Some((scope, version, types, statement));
         }
         let answers = self.answers();
-        answers.put_prepared(&mut self.packets, number, parsed.placeholders() as u16, &columns);
+        answers.put_prepared(&mut self.packets, number, parsed.placeholders as u16, &columns);
         Ok(())
     }
 

@@ -146,7 +146,7 @@ impl Binder<'_> {
     }
 
     /// The name of a table whose definition a SHOW statement reads.
-    pub(super) fn shown_table(&self, name: &sqlparser::ast::ObjectName) -> Result<TableName, SqlError> {
+    pub(super) fn shown_table(&self, name: &crate::parse::ast::Name) -> Result<TableName, SqlError> {
         let name = self.table_name(name)?;
         self.require_any(Privileges::TABLE, "SHOW", &name).map(|()| name)
     }

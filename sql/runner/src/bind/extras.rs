@@ -18,8 +18,6 @@ use super::{Binder, TableName, expressions::variable_copies::VariableCopies};
 /// What the executor needs besides a [`Statement`](super::tree::Statement).
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
-    /// Whether COMMIT or ROLLBACK closes the connection.
-    pub releases: bool,
     /// Whether INSERT … ON DUPLICATE KEY UPDATE has IGNORE.
     pub(crate) ignores: bool,
     /// Whether the last value in each row of an INSERT is the row's [expiry time](crate::row_expiry).
@@ -34,9 +32,7 @@ pub struct Extras {
     pub(crate) time_limit: Option<Duration>,
     /// Whether it has SET_VAR hints.
     pub(crate) has_variable_hints: bool,
-    /// Whether SHOW STATUS has GLOBAL.
-    pub(crate) shows_global: bool,
-    pub(crate) account: Option<Rc<crate::role::AccountClauses>>,
+
     pub(crate) row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.
     pub(crate) replaceable: Option<Rc<Expr>>,

@@ -1,6 +1,5 @@
 //! Concessions to applications that run without a strict SQL mode, as WordPress and its plugins do.
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::{Binary, Level, Unary, tree::Expr},
@@ -20,8 +19,9 @@ use super::{
         define::find_column,
         key::{Indexed, Key},
     },
-    expressions::{data_type::TypeName, names::Names},
+    expressions::names::Names,
 };
+use crate::parse::{ast, type_name::TypeName};
 
 impl Binder<'_> {
     fn is_strict(&self) -> bool {
@@ -50,10 +50,11 @@ impl Binder<'_> {
         is_native: bool,
         char_bytes: u8,
     ) -> TypeName {
-        let (mut type_name, name) = (TypeName::new(&definition.data_type), &definition.name.value);
-        let is_value = |option: &ast::ColumnOptionDef| matches!(&option.option, ast::ColumnOption::Default(value) if value.to_string() != "NULL");
+        let (mut type_name, name) = (definition.type_name.clone(), &definition.name);
+        let null = ast::ColumnDefault::Value(ast::Expr::Literal(ast::Literal::Null));
+        let is_value = |attribute: &_| matches!(attribute, ast::Attribute::Default(value) if *value != null);
         if !self.is_strict()
-            && !definition.options.iter().any(is_value)
+            && !definition.attributes.iter().any(is_value)
             && type_name
                 .declared(name, is_native, char_bytes)
                 .is_err_and(|error| error.code == codes::COLUMN_TOO_LONG)

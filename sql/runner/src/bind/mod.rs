@@ -20,7 +20,6 @@ use std::{
     sync::Arc,
 };
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::{Level, tree::Expr},
@@ -31,6 +30,7 @@ use twofold_proto::{collation::Collation, schema::Schema};
 
 pub use self::commands::implicit_commit::ImplicitCommit;
 pub(crate) use self::definitions::alter_method::keeps_meaning;
+use self::definitions::charset::CharsetClauses;
 pub use self::definitions::{
     alter::TableAlteration, alter_method::AlterMethod, charset::settle_default, table_text::create_statement,
 };
@@ -64,7 +64,7 @@ pub use self::{
     },
     expressions::{placeholder::PlaceholderTypes, subquery::Answer},
     queries::{
-        from::{IndexHints, SetOperation},
+        from::IndexHints,
         lock::TableLock,
         select::{GROUP_ANSWERS, Lock, ROLLUP_LEVEL, WINDOWS},
         view::{Views, error_in_view},
@@ -72,11 +72,12 @@ pub use self::{
     writes::write::value_count,
 };
 use super::{
-    parse::{Parsed, Syntax, command::Command, syntax_error},
+    parse::{ExplainFormat, Parsed, Syntax, syntax_error},
     privilege::Privilege,
     session::{OWN_DATABASE, Session},
     system::table::SystemTable,
 };
+use crate::parse::ast;
 pub use crate::{
     name::{NAME_MAX, TableName},
     parse::number::number,
@@ -160,28 +161,39 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// What the statement does not have right, or 1235 for what is not supported.
     pub fn bind_statement(&self) -> Result<tree::Statement, SqlError> {
-        if let Some((table, names)) = &self.parsed.mysql.maintained {
-            self.check_maintained(table, names.as_deref())?;
-        }
-        match &self.parsed.statement {
-            _ if let Some(command) = &self.parsed.command => self.bind_command(command),
-            Syntax::Tree(statement) => {
-                let mut bound = self.statement(statement)?;
-                self.bind_computed(&mut bound)?;
-                self.check_user_locks(&bound)?;
-                Ok(bound)
+        let mut bound = self.statement(&self.parsed.statement)?;
+        self.bind_computed(&mut bound)?;
+        self.check_user_locks(&bound).map(|()| bound)
+    }
+
+    fn statement(&self, statement: &Syntax) -> Result<tree::Statement, SqlError> {
+        use tree::Statement;
+        let defined = |define| Statement::Define(Box::new(define));
+        match statement {
+            Syntax::Query(query) => self.select_statement(query),
+            Syntax::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
+            Syntax::Update(update) => {
+                self.with(update.with.as_ref(), None, |parent| self.update(update, parent))
             }
-            Syntax::Do(values) => {
-                let bound = self.settings_statement(|names| {
-                    values.iter().map(|value| self.expr(value, names).map(tree::Setting::Discard)).collect()
-                })?;
-                self.check_user_locks(&bound).map(|()| bound)
+            Syntax::Delete(delete) => {
+                self.with(delete.with.as_ref(), None, |parent| self.delete(delete, parent))
             }
-            Syntax::Program(syntax) => {
-                let bound = self.program_statement(syntax)?;
-                self.check_user_locks(&bound).map(|()| bound)
+            Syntax::Load(load) => self.load(load),
+            Syntax::Explain { statement, analyzes, format } => self.explain(statement, *analyzes, *format),
+            Syntax::Do(values) => self.settings_statement(|names| {
+                values.iter().map(|value| self.expr(value, names).map(tree::Setting::Discard)).collect()
+            }),
+            Syntax::Set(settings) => self.settings_statement(|names| {
+                settings.iter().map(|setting| self.setting(setting, names)).collect()
+            }),
+            Syntax::Transaction(transaction) => self.transaction(transaction).map(Statement::Transaction),
+            Syntax::Flush(flush) => self.flush(flush).map(Statement::Transaction),
+            Syntax::Use(database) => Ok(Statement::Use(database.clone())),
+            Syntax::Kill { connection, is_query } => {
+                Ok(Statement::Kill { connection: self.killed(connection)?, statement_alone: *is_query })
             }
-            Syntax::Flush(flush) => self.flush(flush).map(tree::Statement::Transaction),
+            Syntax::Program(syntax) => self.program_statement(syntax),
+            Syntax::Listing(listing) => Ok(Statement::Show(Box::new(self.listing(listing)?))),
             Syntax::Analyze(names) => {
                 let table = |name| {
                     let name = self.table_name(name)?;
@@ -189,128 +201,66 @@ impl<'a> Binder<'a> {
                     let schema = self.schema_of(&name);
                     Ok((name, schema))
                 };
-                names.iter().map(table).collect::<Result<_, _>>().map(tree::Statement::Analyze)
+                names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
             }
-            Syntax::Listing(listing) => {
-                let bound = tree::Statement::Show(Box::new(self.listing(listing)?));
-                self.check_user_locks(&bound).map(|()| bound)
+            Syntax::Checksum(tables, is_quick) => self.checksum(tables, !is_quick),
+            Syntax::MaintainPartitions { table, partitions, whole } => {
+                self.check_maintained(table, partitions.as_deref())?;
+                self.statement(whole)
             }
-            Syntax::Load(load) => {
-                let mut bound = self.load(load)?;
-                self.bind_computed(&mut bound)?;
-                self.check_user_locks(&bound).map(|()| bound)
+            Syntax::CreateDatabase { name, if_not_exists, charset, collation } => {
+                let clauses = CharsetClauses { charset: charset.clone(), collation: collation.clone() };
+                self.create_database(name.clone(), *if_not_exists, clauses.resolve()?).map(defined)
             }
-            Syntax::Alter(alter) => self.alter(alter).map(|define| tree::Statement::Define(Box::new(define))),
-            Syntax::CreateAs(create) => {
-                self.create_as(create).map(|define| tree::Statement::Define(Box::new(define)))
+            Syntax::CreateTable(create) => self.create(create).map(defined),
+            Syntax::CreateAs(create) => self.create_as(create).map(defined),
+            Syntax::Alter(alter) => self.alter(alter).map(defined),
+            Syntax::Drop { kind, if_exists, names } => {
+                self.drop_objects(*kind, names, *if_exists).map(defined)
+            }
+            Syntax::Truncate(name) => {
+                Ok(defined(Define::Truncate(self.changed_with(Privilege::Drop, name)?)))
             }
             Syntax::View(definition) => self.define_view(definition),
-            Syntax::Account(statement) => {
+            Syntax::DefineEvent(definition) => self.define_event(definition),
+            Syntax::DropEvent(name, if_exists) => self.drop_event(name, *if_exists),
+            Syntax::ShowCreateEvent(name) => self.show_create_event(name),
+            Syntax::Account(command) => {
                 // It has passwords, which are not to be kept with its text.
                 self.volatile.set(true);
-                self.extras.borrow_mut().account = Some(std::rc::Rc::new(self.parsed.mysql.account.clone()));
-                Ok(tree::Statement::Account(Box::new(statement.clone())))
+                Ok(Statement::Account(command.clone()))
             }
-        }
-    }
-
-    fn bind_command(&self, command: &Command) -> Result<tree::Statement, SqlError> {
-        let show = |show| Ok(tree::Statement::Show(Box::new(show)));
-        match command {
-            Command::Checksum { tables, is_quick } => self.checksum(tables, !is_quick),
-            Command::ShowLogStatus => show(tree::Show::LogStatus),
-            Command::ShowLogFiles => show(tree::Show::LogFiles),
-            Command::DefineEvent(definition) => self.define_event(definition),
-            Command::DropEvent { name, if_exists } => self.drop_event(name, *if_exists),
-            Command::ShowCreateEvent(name) => self.show_create_event(name),
-        }
-    }
-
-    fn statement(&self, statement: &ast::Statement) -> Result<tree::Statement, SqlError> {
-        use ast::Statement as Ast;
-        if let Some(bound) = self.view_statement(statement)? {
-            return Ok(bound);
-        }
-        match statement {
-            Ast::Query(query) => match &*query.body {
-                ast::SetExpr::Update(Ast::Update(update)) => {
-                    self.with(query.with.as_ref(), None, |parent| self.update(update, parent))
-                }
-                ast::SetExpr::Delete(Ast::Delete(delete)) => {
-                    self.with(query.with.as_ref(), None, |parent| self.delete(delete, parent))
-                }
-                ast::SetExpr::Insert(_) => Err(syntax_error("in an INSERT, WITH belongs before SELECT")),
-                _ => self.select_statement(query),
-            },
-            Ast::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
-            Ast::Update(update) => self.update(update, None),
-            Ast::Delete(delete) => self.delete(delete, None),
-            Ast::Explain {
-                statement,
-                analyze,
-                verbose: false,
-                query_plan: false,
-                estimate: false,
-                format,
-                options: None,
-                ..
-            } => self.explain(statement, *analyze, *format),
-            other => match self.command(other)? {
-                Some(command) => Ok(command),
-                None => self.define(other).map(|define| tree::Statement::Define(Box::new(define))),
-            },
         }
     }
 
     fn explain(
         &self,
-        statement: &ast::Statement,
+        statement: &Syntax,
         analyze: bool,
-        format: Option<ast::AnalyzeFormatKind>,
+        format: Option<ExplainFormat>,
     ) -> Result<tree::Statement, SqlError> {
-        use ast::{
-            AnalyzeFormat::{JSON, TRADITIONAL, TREE},
-            AnalyzeFormatKind::Assignment,
-        };
         let statement = Box::new(self.statement(statement)?);
-        if !matches!(
-            *statement,
-            tree::Statement::Select(_)
-                | tree::Statement::Insert(_)
-                | tree::Statement::Update(_)
-                | tree::Statement::Delete(_)
-                | tree::Statement::Modify(_)
-        ) {
-            return Err(SqlError::not_supported("EXPLAIN for this type of statement"));
-        }
+        let refused = |format| Err(SqlError::not_supported(format_args!("EXPLAIN ANALYZE FORMAT={format}")));
         match (format, analyze) {
-            (None | Some(Assignment(TRADITIONAL)), false) => Ok(tree::Statement::Explain(statement)),
-            (Some(Assignment(JSON)), false) => {
+            (None | Some(ExplainFormat::Traditional), false) => Ok(tree::Statement::Explain(statement)),
+            (Some(ExplainFormat::Json), false) => {
                 self.extras.borrow_mut().explains_as_json = true;
                 Ok(tree::Statement::Explain(statement))
             }
-            (None | Some(Assignment(TREE)), _) => Ok(tree::Statement::ExplainTree { statement, analyze }),
-            (Some(Assignment(format)), _) => {
-                Err(SqlError::not_supported(format_args!("EXPLAIN ANALYZE FORMAT={format}")))
-            }
-            _ => Err(syntax_error("Expected: = after FORMAT")),
+            (None | Some(ExplainFormat::Tree), _) => Ok(tree::Statement::ExplainTree { statement, analyze }),
+            (Some(ExplainFormat::Traditional), true) => refused("TRADITIONAL"),
+            (Some(ExplainFormat::Json), true) => refused("JSON"),
         }
     }
 
     /// The name of a table, with the database that is used where it has none.
-    fn table_name(&self, name: &ast::ObjectName) -> Result<TableName, SqlError> {
+    fn table_name(&self, name: &ast::Name) -> Result<TableName, SqlError> {
         self.note_table_name(name);
-        let (database, table) = match &identifiers(name)?[..] {
-            [table] => (self.database()?, (*table).to_owned()),
-            [database, table] => ((*database).to_owned(), (*table).to_owned()),
-            _ => {
-                return Err(SqlError::new(
-                    codes::SYNTAX,
-                    format!("You have an error in your SQL syntax: `{name}` is not a valid table name"),
-                ));
-            }
-        };
-        self.table_in(database, table)
+        match &name.0[..] {
+            [table] => self.table_in(self.database()?, table.value.clone()),
+            [database, table] => self.table_in(database.value.clone(), table.value.clone()),
+            _ => Err(syntax_error(format_args!("`{name}` is not a valid table name"))),
+        }
     }
 
     /// The name of a table of a database that may be used.
@@ -362,28 +312,6 @@ impl<'a> Binder<'a> {
             }
             None => Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"))),
         }
-    }
-}
-
-/// The parts of a name.
-fn identifiers(name: &ast::ObjectName) -> Result<Vec<&str>, SqlError> {
-    name.0
-        .iter()
-        .map(|part| match part {
-            ast::ObjectNamePart::Identifier(ident) => Ok(ident.value.as_str()),
-            ast::ObjectNamePart::Function(_) => Err(SqlError::not_supported("computed identifiers")),
-        })
-        .collect()
-}
-
-/// A name of one part.
-fn identifier(name: &ast::ObjectName) -> Result<String, SqlError> {
-    match &identifiers(name)?[..] {
-        [name] => Ok((*name).to_owned()),
-        _ => Err(SqlError::new(
-            codes::SYNTAX,
-            format!("You have an error in your SQL syntax: `{name}` has too many parts"),
-        )),
     }
 }
 

@@ -58,7 +58,7 @@ pub enum Statement {
     /// Tells how the statement would be carried out.
     Explain(Box<Statement>),
     /// Is about users.
-    Account(Box<AccountStatement>),
+    Account(Box<crate::account::AccountCommand>),
     /// Ends a connection, or its statement alone.
     Kill {
         /// Its number.
@@ -109,7 +109,7 @@ impl Statement {
             Statement::Select(select) => !matches!(select.delivery, Delivery::Assign(_)),
             Statement::Define(define) => matches!(**define, Define::Optimize(_)),
             Statement::Account(account) => {
-                matches!(**account, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
+                matches!(account.statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
             }
             Statement::Show(_)
             | Statement::Explain(_)

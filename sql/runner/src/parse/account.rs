@@ -43,13 +43,16 @@ const PASSWORD_LIMITS: [&str; 4] =
 
 impl Parser<'_> {
     /// Ends a statement about users. A further word is one of MySQL's many options, as likely as a mistake.
-    pub(super) fn account_statement(&self, statement: AccountStatement) -> Parse<Syntax> {
+    pub(super) fn account_statement(&mut self, statement: AccountStatement) -> Parse<Syntax> {
         match self.is_name() {
             true => Err(SqlError::not_supported(format_args!(
                 "{} in this statement",
                 self.value().to_uppercase()
             ))),
-            false => Ok(Syntax::Account(statement)),
+            false => Ok(Syntax::Account(Box::new(crate::account::AccountCommand {
+                statement,
+                clauses: std::mem::take(&mut self.account),
+            }))),
         }
     }
 
@@ -60,7 +63,7 @@ impl Parser<'_> {
     pub(super) fn create_user(&mut self) -> Parse<Syntax> {
         let if_not_exists = self.take("IF NOT EXISTS");
         let users = self.list(Self::described)?;
-        self.parsed.mysql.account.roles = self.after("DEFAULT ROLE", Self::roles)?.map(RoleChoice::Only);
+        self.account.roles = self.after("DEFAULT ROLE", Self::roles)?.map(RoleChoice::Only);
         let options = self.account_options()?;
         self.account_statement(AccountStatement::Create { users, options, if_not_exists })
     }
@@ -68,7 +71,7 @@ impl Parser<'_> {
     pub(super) fn alter_user(&mut self) -> Parse<Syntax> {
         let if_exists = self.take("IF EXISTS");
         let users = self.list(Self::described)?;
-        self.parsed.mysql.account.roles = self.after("DEFAULT ROLE", Self::role_choice)?;
+        self.account.roles = self.after("DEFAULT ROLE", Self::role_choice)?;
         let options = self.account_options()?;
         if self.kind == Kind::Number && self.advanced().is("FACTOR") {
             return Err(SqlError::not_supported("multifactor authentication"));
@@ -101,7 +104,7 @@ impl Parser<'_> {
 
     pub(super) fn show_grants(&mut self) -> Parse<Syntax> {
         let who = self.after("FOR", |parser| parser.who())?.unwrap_or(Who::Current);
-        self.parsed.mysql.account.roles = self.after("USING", Self::roles)?.map(RoleChoice::Only);
+        self.account.roles = self.after("USING", Self::roles)?.map(RoleChoice::Only);
         self.account_statement(AccountStatement::Show(who))
     }
 
@@ -196,7 +199,7 @@ impl Parser<'_> {
         }
         loop {
             if let is_locked @ Some(_) = self.choose(&[("ACCOUNT LOCK", true), ("ACCOUNT UNLOCK", false)]) {
-                self.parsed.mysql.account.is_locked = is_locked;
+                self.account.is_locked = is_locked;
             } else if !self.take_any(&NO_PASSWORD_POLICY) && !self.take_unlimited(&PASSWORD_LIMITS) {
                 break;
             }
@@ -221,7 +224,7 @@ mod tests {
     fn parsed(text: &str) -> Result<AccountStatement, u16> {
         let statements = text::split_in(text.as_bytes(), Default::default()).unwrap();
         match parse(&statements[0]).map_err(|error| error.number())?.statement {
-            Syntax::Account(statement) => Ok(statement),
+            Syntax::Account(command) => Ok(command.statement),
             other => panic!("{text}: {other:?}"),
         }
     }

@@ -1,23 +1,27 @@
 //! ALTER TABLE and the other statements that change existing tables or databases, after their first words.
 
-use sqlparser::ast::{self, ObjectName};
 use twofold_expr::error::{SqlError, codes};
 
-use super::{Parse, Parser, Syntax};
+use super::{
+    Parse, Parser, Syntax,
+    ast::{self, Name},
+    logical_partitions::PartitionChange,
+    show::maintenance,
+};
 
 /// A statement that changes existing tables or databases.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Alter {
     /// ALTER TABLE.
-    Table(ObjectName, Vec<Clause>),
-    /// DROP INDEX.
-    DropIndex(ObjectName, Vec<Clause>),
+    Table(Name, Vec<Clause>),
+    /// CREATE INDEX or DROP INDEX.
+    Index(Name, Vec<Clause>),
     /// RENAME TABLE, with its old and new names.
-    Rename(Vec<(ObjectName, ObjectName)>),
+    Rename(Vec<(Name, Name)>),
     /// ALTER DATABASE. Without a name, it means the default database.
-    Database(Option<String>, Vec<ast::SqlOption>),
+    Database(Option<String>, Vec<ast::TableOption>),
     /// OPTIMIZE TABLE.
-    Optimize(Vec<ObjectName>),
+    Optimize(Vec<Name>),
 }
 
 /// One clause of ALTER TABLE.
@@ -32,21 +36,27 @@ pub enum Clause {
     /// DROP COLUMN.
     DropColumn(String),
     /// ALTER COLUMN with SET DEFAULT, or with DROP DEFAULT.
-    SetDefault(String, Option<Box<ast::Expr>>),
+    SetDefault(String, Option<Box<ast::ColumnDefault>>),
     /// ADD of an index, a key or a constraint.
-    Add(Box<ast::TableConstraint>),
+    Add(Box<ast::Constraint>),
     /// DROP INDEX, or DROP PRIMARY KEY.
     DropIndex(String),
     /// RENAME INDEX, with the old and the new name.
     RenameIndex(String, String),
-    /// ALTER INDEX … VISIBLE or INVISIBLE.
-    ShowIndex(String),
+    /// ALTER INDEX, and whether the index becomes invisible.
+    IndexVisibility(String, bool),
+    /// ALTER COLUMN, and whether the column becomes invisible.
+    ColumnVisibility(String, bool),
+    /// PARTITION BY, or a clause that manages partitions.
+    Partitions(Box<PartitionChange>),
+    /// ORDER BY.
+    OrderBy,
     /// DROP FOREIGN KEY, DROP CHECK or DROP CONSTRAINT.
     DropConstraint(ConstraintKind, String),
     /// ALTER CHECK or ALTER CONSTRAINT, and whether it is to be enforced.
     Enforce(ConstraintKind, String, bool),
     /// A table option.
-    Option(Box<ast::SqlOption>),
+    Option(ast::TableOption),
     /// CONVERT TO CHARACTER SET. Without a character set, it means that of the database.
     Convert {
         /// The character set.
@@ -55,7 +65,7 @@ pub enum Clause {
         collation: Option<String>,
     },
     /// RENAME TO.
-    RenameTable(ObjectName),
+    RenameTable(Name),
     /// FORCE.
     Force,
     /// REMOVE PARTITIONING.
@@ -115,7 +125,7 @@ pub enum Lock {
 }
 
 impl Algorithm {
-    pub(crate) fn from_name(name: &str) -> Result<Algorithm, SqlError> {
+    fn from_name(name: &str) -> Result<Algorithm, SqlError> {
         match name.to_lowercase().as_str() {
             "default" => Ok(Algorithm::Default),
             "instant" => Ok(Algorithm::Instant),
@@ -127,7 +137,7 @@ impl Algorithm {
 }
 
 impl Lock {
-    pub(crate) fn from_name(name: &str) -> Result<Lock, SqlError> {
+    fn from_name(name: &str) -> Result<Lock, SqlError> {
         match name.to_lowercase().as_str() {
             "default" => Ok(Lock::Default),
             "none" => Ok(Lock::None),
@@ -174,20 +184,24 @@ impl Parser<'_> {
         self.end_alter_table(name, clauses)
     }
 
-    fn end_alter_table(&mut self, name: ast::ObjectName, mut clauses: Vec<Clause>) -> Parse<Syntax> {
+    fn end_alter_table(&mut self, name: Name, mut clauses: Vec<Clause>) -> Parse<Syntax> {
         clauses.extend(self.take("REMOVE PARTITIONING").then_some(Clause::RemovePartitioning));
-        self.partition_by()?;
+        let declared = self.after("PARTITION BY", Self::logical_partitions)?;
+        clauses.extend(declared.map(|all| Clause::Partitions(Box::new(PartitionChange::Define(all)))));
         Ok(syntax(Alter::Table(name, clauses)))
     }
 
-    /// `PARTITION {ALL | name, …}`. Partitions have no storage of their own, so this is the statement for the whole table.
-    fn maintain_partitions(&mut self, verb: &str, table: ast::ObjectName) -> Parse<Syntax> {
+    /// `PARTITION {ALL | name, …}`.
+    fn maintain_partitions(&mut self, verb: &str, table: Name) -> Parse<Syntax> {
         self.expect("PARTITION")?;
         self.no_binlog();
-        let names = self.partition_names()?;
-        let whole = super::parse(&format!("{verb} TABLE {table}"))?;
-        self.parsed.mysql.maintained = Some((table, names));
-        Ok(whole.statement)
+        let whole = Box::new(match verb {
+            "ANALYZE" => Syntax::Analyze(vec![table.clone()]),
+            "OPTIMIZE" => syntax(Alter::Optimize(vec![table.clone()])),
+            "CHECK" => maintenance("check", vec![table.clone()]),
+            _ => maintenance("repair", vec![table.clone()]),
+        });
+        Ok(Syntax::MaintainPartitions { table, partitions: self.partition_names()?, whole })
     }
 
     /// `[name] options`
@@ -214,7 +228,7 @@ impl Parser<'_> {
         while let Some(clause) = self.alter_method()? {
             clauses.push(clause);
         }
-        Ok(syntax(Alter::DropIndex(table, clauses)))
+        Ok(syntax(Alter::Index(table, clauses)))
     }
 
     /// `TABLE old TO new, …`
@@ -266,39 +280,37 @@ impl Parser<'_> {
     /// Reads up to the next comma that separates clauses.
     fn alter_clause(&mut self, clauses: &mut Vec<Clause>) -> Parse<()> {
         self.refuse_named("ALTER TABLE … ", &REFUSED)?;
-        if let change @ Some(_) = self.partition_change()? {
-            use super::logical_partitions::PartitionChange::{Drop, Exchange, Truncate};
+        if let Some(change) = self.partition_change()? {
+            use PartitionChange::{Drop, Exchange, Truncate};
             let is_alone =
                 clauses.iter().all(|clause| matches!(clause, Clause::Algorithm(_) | Clause::Lock(_)));
             match change {
-                Some(Exchange(..)) if !is_alone => {
+                Exchange(..) if !is_alone => {
                     return Err(self.wanted("EXCHANGE PARTITION without other clauses"));
                 }
                 // There is nothing to copy.
-                Some(Drop(_) | Truncate(_)) => {
+                Drop(_) | Truncate(_) => {
                     clauses.retain(|clause| !matches!(clause, Clause::Algorithm(Algorithm::Copy)))
                 }
                 _ => {}
             }
-            self.parsed.mysql.partitions = change;
+            clauses.push(Clause::Partitions(Box::new(change)));
             return self.expect_end();
         }
-        if self.take("REMOVE TTL") {
-            self.parsed.mysql.expiry = Some(None);
-            return Ok(());
-        }
-        let clause = if self.take("ADD") {
+        let clause = if self.take("REMOVE TTL") {
+            Clause::Option(ast::TableOption::Expiry(None))
+        } else if self.take("ADD") {
             return self.add_clauses(clauses);
         } else if self.take("DROP") {
             self.drop_clause()?
         } else if self.take_any(&["MODIFY COLUMN", "MODIFY"]) {
             self.refuse_conditions()?;
             let definition = self.column_definition()?;
-            Clause::ChangeColumn(definition.name.value.clone(), Box::new(definition), self.position()?)
+            Clause::ChangeColumn(definition.name.clone(), Box::new(definition), self.position()?)
         } else if self.take_any(&["CHANGE COLUMN", "CHANGE"]) {
             Clause::ChangeColumn(self.altered_name()?, Box::new(self.column_definition()?), self.position()?)
         } else if self.take("ALTER") {
-            return self.alter_part().map(|clause| clauses.extend(clause));
+            self.alter_part()?
         } else if self.take("RENAME COLUMN") {
             self.renaming(Self::altered_name).map(|(old, new)| Clause::RenameColumn(old, new))?
         } else if self.take_any(&["RENAME INDEX", "RENAME KEY"]) {
@@ -311,8 +323,7 @@ impl Parser<'_> {
             Clause::Convert { charset, collation: self.after("COLLATE", |parser| parser.name_or_string())? }
         } else if self.take("ORDER BY") {
             self.list(|parser| parser.object_name().map(|_| parser.take_any(&["ASC", "DESC"])))?;
-            self.parsed.mysql.orders_rows = true;
-            return Ok(());
+            Clause::OrderBy
         } else if self.take("FORCE") {
             Clause::Force
         } else if self.take_any(&["DISABLE KEYS", "ENABLE KEYS"]) {
@@ -325,7 +336,7 @@ impl Parser<'_> {
                 return Err(self.wanted("a clause of ALTER TABLE"));
             }
             while self.table_option(&mut options)? {}
-            clauses.extend(options.into_iter().map(|option| Clause::Option(Box::new(option))));
+            clauses.extend(options.into_iter().map(Clause::Option));
             return Ok(());
         };
         clauses.push(clause);
@@ -380,26 +391,26 @@ impl Parser<'_> {
     }
 
     /// The rest of ALTER INDEX, ALTER CHECK, ALTER CONSTRAINT or ALTER COLUMN.
-    fn alter_part(&mut self) -> Parse<Option<Clause>> {
+    fn alter_part(&mut self) -> Parse<Clause> {
         if self.take("INDEX") {
             let name = self.altered_name()?;
-            let is_invisible = self.expect_one(&["VISIBLE", "INVISIBLE"])? == "INVISIBLE";
-            self.parsed.mysql.index_visibility.push((name.clone(), is_invisible));
-            return Ok(Some(Clause::ShowIndex(name)));
+            return Ok(Clause::IndexVisibility(
+                name,
+                self.expect_one(&["VISIBLE", "INVISIBLE"])? == "INVISIBLE",
+            ));
         }
         if let Some(kind) = self.choose(&CONSTRAINT_KINDS[..2]) {
             let (name, is_enforced) = (self.altered_name()?, !self.take("NOT"));
-            return self.expect("ENFORCED").map(|()| Some(Clause::Enforce(kind, name, is_enforced)));
+            return self.expect("ENFORCED").map(|()| Clause::Enforce(kind, name, is_enforced));
         }
         self.take("COLUMN");
         let name = self.altered_name()?;
         if let Some(is_invisible) = self.choose(&[("SET VISIBLE", false), ("SET INVISIBLE", true)]) {
-            self.parsed.mysql.column_visibility.push((name, is_invisible));
-            return Ok(None);
+            return Ok(Clause::ColumnVisibility(name, is_invisible));
         }
-        Ok(Some(match self.expect_one(&["SET DEFAULT", "DROP DEFAULT"])? {
+        Ok(match self.expect_one(&["SET DEFAULT", "DROP DEFAULT"])? {
             "SET DEFAULT" => Clause::SetDefault(name, Some(Box::new(self.column_default()?))),
             _ => Clause::SetDefault(name, None),
-        }))
+        })
     }
 }

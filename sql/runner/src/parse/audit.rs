@@ -2,8 +2,8 @@
 
 use super::{Parsed, Syntax, digest::without_values};
 use crate::{
-    account::{AccountStatement, Described, Options, Who},
-    role::{AccountClauses, RoleChoice},
+    account::{AccountClauses, AccountStatement, Described, Options, Who},
+    role::RoleChoice,
 };
 
 /// Exceeds what the log keeps of a text.
@@ -60,18 +60,18 @@ impl Audited {
     /// `None` if the statement changes neither accounts nor stored definitions.
     pub(crate) fn of(text: &str, parsed: &Parsed) -> Option<Audited> {
         let as_written = || text[..text.floor_char_boundary(TEXT_MAX)].to_owned();
-        let statement = match &parsed.statement {
-            Syntax::Account(statement) => statement,
-            _ if !parsed.is_schema_change() => return None,
+        let (statement, clauses) = match &parsed.statement {
+            Syntax::Account(command) => (&command.statement, &command.clauses),
+            other if !other.is_schema_change() => return None,
             _ => return Some(Audited { event: "ddl", text: without_values(text, TEXT_MAX) }),
         };
-        let clauses = &parsed.mysql.account;
         let without_passwords = |verb, users, options| without_passwords(verb, users, options, clauses);
         let text = match statement {
             _ if clauses.names_roles => as_written(),
             AccountStatement::Create { users, options, .. } => without_passwords("CREATE", users, options),
             AccountStatement::Alter { users, options, .. } => without_passwords("ALTER", users, options),
             AccountStatement::Drop { .. }
+            | AccountStatement::Role(_)
             | AccountStatement::Grant { .. }
             | AccountStatement::Revoke { .. } => as_written(),
             _ => return None,

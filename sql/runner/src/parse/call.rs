@@ -2,65 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{
-    self, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-    ObjectName, Value, WindowFrameBound, WindowFrameUnits,
-};
 use twofold_expr::error::SqlError;
 
-use super::{Parse, Parser, Scanner, lexer::Kind};
+use super::{
+    Parse, Parser, Scanner,
+    ast::{Bound, Call, Expr, Fallback, Frame, Ident, JsonValue, Name, Over, Side, Window},
+    lexer::Kind,
+    type_name::TypeName,
+};
 
 /// The words after `FROM FIRST` or `FROM LAST` of NTH_VALUE, which tell it from a FROM clause.
 const AFTER_DIRECTION: [&str; 3] = ["OVER", "RESPECT NULLS", "IGNORE NULLS"];
 
 /// The bytes of a statement from which COALESCE drops its redundant arguments.
 const COMPACT_FROM: usize = 64 << 10;
-
-const FRAME_UNITS: [(&str, WindowFrameUnits); 3] = [
-    ("ROWS", WindowFrameUnits::Rows),
-    ("RANGE", WindowFrameUnits::Range),
-    ("GROUPS", WindowFrameUnits::Groups),
-];
-
-pub(super) fn function(name: ObjectName, args: FunctionArguments) -> ast::Function {
-    ast::Function {
-        name,
-        uses_odbc_syntax: false,
-        parameters: FunctionArguments::None,
-        args,
-        filter: None,
-        null_treatment: None,
-        over: None,
-        within_group: Vec::new(),
-    }
-}
-
-/// A call of the named function.
-pub(super) fn call(name: impl Into<Ident>, arguments: Vec<Expr>) -> Expr {
-    let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
-    let list = ast::FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
-    Expr::Function(function(name.into().into(), FunctionArguments::List(list)))
-}
-
-pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(expr), data_type, format: None }
-}
-
-fn convert(expr: Expr, data_type: Option<DataType>, charset: Option<ObjectName>) -> Expr {
-    let (expr, styles) = (Box::new(expr), Vec::new());
-    Expr::Convert { is_try: false, expr, data_type, charset, target_before_value: false, styles }
-}
-
-/// A conversion with the attribute BINARY.
-fn in_binary_collation(value: Expr, data_type: DataType, charset: Option<ObjectName>) -> Expr {
-    let collation =
-        Ident::new(format!("{}_bin", charset.as_ref().map_or("utf8mb4".into(), ObjectName::to_string)))
-            .into();
-    Expr::Nested(Box::new(Expr::Collate {
-        expr: Box::new(convert(value, Some(data_type), charset)),
-        collation,
-    }))
-}
 
 impl Parser<'_> {
     /// The arguments of the function `name`, which stands at `word`.
@@ -69,19 +24,20 @@ impl Parser<'_> {
             b'C' if word.is("CAST") => Self::cast,
             b'C' if word.is_any(&["CHAR", "CHARACTER"]) => Self::char,
             b'C' if word.is("COALESCE") && self.text().len() > COMPACT_FROM && !self.is("( )") => {
-                return Ok(call(name, self.parenthesized(Self::alternatives)?));
+                return Ok(Expr::Call(Box::new(Call::new(
+                    name.into(),
+                    self.parenthesized(Self::alternatives)?,
+                ))));
             }
             b'C' if word.is("CONVERT") => Self::convert,
-            b'E' if word.is("EXISTS") => {
-                return Ok(Expr::Exists { subquery: self.subquery()?, negated: false });
-            }
+            b'E' if word.is("EXISTS") => return self.subquery().map(Expr::Exists),
             b'E' if word.is("EXTRACT") => Self::extract,
             b'J' if word.is("JSON_VALUE") => Self::json_value,
-            b'M' if word.is("MATCH") => return self.match_against(name),
-            b'M' if word.is("MID") => return self.parenthesized(|parser| parser.mid(name)),
+            b'M' if word.is("MATCH") => return self.match_against(),
+            b'M' if word.is("MID") => return self.parenthesized(|parser| parser.substring("MID")),
             b'R' if word.is("ROW") => Self::row,
             b'S' if word.is_any(&["SUBSTR", "SUBSTRING"]) => {
-                return self.parenthesized(|parser| parser.substring(word.is("SUBSTR")));
+                return self.parenthesized(|parser| parser.substring("SUBSTRING"));
             }
             b'T' if word.is("TRIM") => Self::trim,
             b'W' if word.is("WEIGHT_STRING") && self.has_argument_type() => {
@@ -105,53 +61,39 @@ impl Parser<'_> {
         ahead.is("AS")
     }
 
-    /// `(arguments) [FROM FIRST] [RESPECT NULLS] [OVER window]`. The binder checks which functions take which clauses.
-    pub(super) fn ordinary_call(&mut self, name: ObjectName) -> Parse<Expr> {
-        let list = self.parenthesized(Self::arguments)?;
+    /// `(arguments) [FROM FIRST] [RESPECT NULLS] [OVER window]`
+    pub(super) fn ordinary_call(&mut self, name: Name) -> Parse<Expr> {
+        let mut call = Box::new(Call::new(name, Vec::new()));
+        self.parenthesized(|parser| parser.arguments(&mut call))?;
         if self.is_any(&["FROM FIRST", "FROM LAST"]) && self.advanced().advanced().is_any(&AFTER_DIRECTION) {
             self.refuse(&["FROM LAST"], "FROM LAST")?;
             self.take("FROM FIRST");
         }
-        let null_treatment = self.choose(&[
-            ("RESPECT NULLS", ast::NullTreatment::RespectNulls),
-            ("IGNORE NULLS", ast::NullTreatment::IgnoreNulls),
-        ]);
-        let over = self.after("OVER", |parser| match parser.is("(") {
-            true => parser.window().map(ast::WindowType::WindowSpec),
-            false => parser.ident().map(ast::WindowType::NamedWindow),
+        self.refuse(&["IGNORE NULLS"], "IGNORE NULLS")?;
+        call.respects_nulls = self.take("RESPECT NULLS");
+        call.over = self.after("OVER", |parser| match parser.is("(") {
+            true => parser.window().map(Over::Window),
+            false => parser.name_or_string().map(Over::Named),
         })?;
-        Ok(Expr::Function(ast::Function {
-            null_treatment,
-            over,
-            ..function(name, FunctionArguments::List(list))
-        }))
+        Ok(Expr::Call(call))
     }
 
     /// `[[DISTINCT | ALL] {* | expr, …} [ORDER BY …] [SEPARATOR string]]`
-    fn arguments(&mut self) -> Parse<ast::FunctionArgumentList> {
-        use ast::DuplicateTreatment::{All, Distinct};
-        let (mut args, mut clauses) = (Vec::new(), Vec::new());
-        let is_column = self.is("DISTINCTROW )");
-        let treatments = [("ALL", All), ("DISTINCT", Distinct), ("DISTINCTROW", Distinct)];
-        let duplicate_treatment = if is_column { None } else { self.choose(&treatments) };
-        if duplicate_treatment.is_some() || !self.is(")") {
-            args = self.list(|parser| {
+    fn arguments(&mut self, call: &mut Call) -> Parse<()> {
+        if !self.is("DISTINCTROW )") {
+            call.distinct = self.quantifier();
+        }
+        if call.distinct.is_some() || !self.is(")") {
+            call.arguments = self.list(|parser| {
                 // MySQL's aggregates take a meaningless ALL before each argument.
                 if parser.is("ALL") && (parser.advanced().kind != Kind::Sign || parser.is("ALL (")) {
                     parser.advance();
                 }
-                let is_star = parser.take("*");
-                Ok(FunctionArg::Unnamed(if is_star {
-                    FunctionArgExpr::Wildcard
-                } else {
-                    parser.expr()?.into()
-                }))
+                if parser.take("*") { Ok(Expr::Star) } else { parser.expr() }
             })?;
-            let order = self.order_by()?;
-            clauses.extend((!order.is_empty()).then_some(FunctionArgumentClause::OrderBy(order)));
-            clauses.extend(self.after("SEPARATOR", Self::literal)?.map(FunctionArgumentClause::Separator));
+            (call.order_by, call.separator) = (self.order_by()?, self.after("SEPARATOR", Self::literal)?);
         }
-        Ok(ast::FunctionArgumentList { duplicate_treatment, args, clauses })
+        Ok(())
     }
 
     /// The arguments of COALESCE, without those that affect neither its value nor its type: a repeated column, and a literal
@@ -184,149 +126,147 @@ impl Parser<'_> {
 
     /// `value AS type`
     fn cast(&mut self) -> Parse<Expr> {
-        let value = self.expr()?;
+        let value = self.boxed_expr()?;
         self.refuse(&["AT TIME ZONE", "AT LOCAL"], "CAST … AT TIME ZONE")?;
         self.expect("AS")?;
-        Ok(match self.cast_type()? {
-            (data_type, charset) if self.take("BINARY") => in_binary_collation(value, data_type, charset),
-            (data_type, None) if self.take("ARRAY") => {
-                cast(value, DataType::Array(ast::ArrayElemTypeDef::Qualified(Box::new(data_type), None)))
-            }
-            (data_type, None) => cast(value, data_type),
-            (data_type, charset) => convert(value, Some(data_type), charset),
-        })
+        match self.cast_type()? {
+            (element, None) if self.take("ARRAY") => Ok(Expr::ArrayCast(value, Box::new(element))),
+            target => Ok(self.finish_cast(value, target)),
+        }
+    }
+
+    /// `[BINARY]` after the target of a cast. It stands for the binary collation.
+    fn finish_cast(&mut self, value: Box<Expr>, (to, charset): (TypeName, Option<String>)) -> Expr {
+        let collation =
+            self.take("BINARY").then(|| format!("{}_bin", charset.as_deref().unwrap_or("utf8mb4")));
+        let cast = Expr::Cast(value, Box::new(to), charset);
+        match collation {
+            Some(collation) => Expr::Nested(Box::new(Expr::Collate(Box::new(cast), collation))),
+            None => cast,
+        }
     }
 
     /// `value, type` or `value USING charset`
     fn convert(&mut self) -> Parse<Expr> {
-        let value = self.expr()?;
-        if self.expect_one(&[",", "USING"])? == "USING" {
-            return Ok(convert(value, None, Some(self.charset_name()?)));
+        let value = self.boxed_expr()?;
+        match self.expect_one(&[",", "USING"])? {
+            "USING" => Ok(Expr::Recode(value, self.charset_name()?)),
+            _ => self.cast_type().map(|target| self.finish_cast(value, target)),
         }
-        let (data_type, charset) = self.cast_type()?;
-        Ok(if self.take("BINARY") {
-            in_binary_collation(value, data_type, charset)
-        } else {
-            convert(value, Some(data_type), charset)
-        })
     }
 
     /// `code, … [USING charset]`
     fn char(&mut self) -> Parse<Expr> {
-        let bytes = call("CHAR", self.list(Self::expr)?);
+        let bytes = Expr::call("CHAR", self.list(Self::expr)?);
         Ok(match self.after("USING", Self::charset_name)? {
+            Some(charset) => Expr::Recode(Box::new(bytes), charset),
             None => bytes,
-            charset => convert(bytes, None, charset),
         })
     }
 
     /// `unit FROM value`
     fn extract(&mut self) -> Parse<Expr> {
-        let field = self.time_unit()?;
+        let unit = self.time_unit()?;
         self.expect("FROM")?;
-        Ok(Expr::Extract { field, syntax: ast::ExtractSyntax::From, expr: self.boxed_expr()? })
+        Ok(Expr::Extract(unit, self.boxed_expr()?))
     }
 
     /// `value, value, …`
     fn row(&mut self) -> Parse<Expr> {
         let first = self.expr()?;
         self.expect(",")?;
-        Ok(Expr::Tuple([first].into_iter().chain(self.list(Self::expr)?).collect()))
+        Ok(Expr::Row([first].into_iter().chain(self.list(Self::expr)?).collect()))
     }
 
-    /// `text, start [, length]` or `text FROM start [FOR length]`
-    fn substring(&mut self, shorthand: bool) -> Parse<Expr> {
-        let expr = self.boxed_expr()?;
-        let special = self.expect_one(&[",", "FROM"])? == ",";
-        let substring_from = Some(self.boxed_expr()?);
-        let substring_for = if self.take_any(&[",", "FOR"]) { Some(self.boxed_expr()?) } else { None };
-        Ok(Expr::Substring { expr, substring_from, substring_for, special, shorthand })
-    }
-
-    /// The arguments of SUBSTRING. The call keeps its name, which stored expressions show.
-    fn mid(&mut self, name: Ident) -> Parse<Expr> {
+    /// `text, start [, length]` or `text FROM start [FOR length]`. Stored expressions show the name.
+    fn substring(&mut self, name: &str) -> Parse<Expr> {
         let mut arguments = vec![self.expr()?];
-        for separators in [[",", "FROM"], [",", "FOR"]] {
-            if self.take_any(&separators) {
-                arguments.push(self.expr()?);
-            }
+        if name == "MID" && self.is(")") {
+            return Ok(Expr::call(name, arguments));
         }
-        Ok(call(name, arguments))
+        self.expect_one(&[",", "FROM"])?;
+        arguments.push(self.expr()?);
+        if self.take_any(&[",", "FOR"]) {
+            arguments.push(self.expr()?);
+        }
+        Ok(Expr::call(name, arguments))
     }
 
     /// `[[BOTH | LEADING | TRAILING] [removed] FROM] text`
     fn trim(&mut self) -> Parse<Expr> {
-        use ast::TrimWhereField::{Both, Leading, Trailing};
-        let trim_where = self.choose(&[("BOTH", Both), ("LEADING", Leading), ("TRAILING", Trailing)]);
-        let has_from = trim_where.is_some() && self.take("FROM");
-        let (mut expr, mut trim_what) = (self.boxed_expr()?, None);
+        let side =
+            self.choose(&[("BOTH", Side::Both), ("LEADING", Side::Leading), ("TRAILING", Side::Trailing)]);
+        let has_from = side.is_some() && self.take("FROM");
+        let (mut of, mut removed) = (self.boxed_expr()?, None);
         if !has_from && self.take("FROM") {
-            trim_what = Some(std::mem::replace(&mut expr, self.boxed_expr()?));
+            removed = Some(std::mem::replace(&mut of, self.boxed_expr()?));
         }
-        Ok(Expr::Trim { expr, trim_where, trim_what, trim_characters: None })
+        Ok(Expr::Trim { of, side, removed })
     }
 
-    /// `document, path [RETURNING type] [… ON EMPTY] [… ON ERROR]`. The type becomes a cast of NULL, and each other clause two
-    /// arguments: whether it is ERROR, and its default.
+    /// `document, path [RETURNING type] [… ON EMPTY] [… ON ERROR]`
     fn json_value(&mut self) -> Parse<Expr> {
-        let null = || Expr::value(Value::Null);
         let document = self.expr()?;
         self.expect(",")?;
         let path = self.expr()?;
         let returning = match self.after("RETURNING", Self::cast_type)? {
             Some((_, Some(_))) => return Err(SqlError::not_supported("a character set in JSON_VALUE")),
-            Some((data_type, None)) => cast(null(), data_type),
-            None => null(),
+            target => target.map(|(to, _)| to),
         };
-        let mut arguments = vec![document, path, returning];
-        arguments.resize_with(7, null);
-        let mut events = &[("EMPTY", 3), ("ERROR", 5)][..];
+        let (mut fallbacks, mut events) = ([None, None], &[("EMPTY", 0), ("ERROR", 1)][..]);
         while !events.is_empty()
-            && let Some(action) = self.take_one(&["NULL", "ERROR", "DEFAULT"])
+            && let Some(fallback) = self.fallback(Self::expr)?
         {
-            let default = if action == "DEFAULT" { self.expr()? } else { null() };
             self.expect("ON")?;
-            let at = self.expect_choice(events)?;
-            (arguments[at], arguments[at + 1]) = (Expr::value(Value::Boolean(action == "ERROR")), default);
-            events = if at == 3 { &events[1..] } else { &[] };
+            let event = self.expect_choice(events)?;
+            (fallbacks[event], events) = (Some(fallback), if event == 0 { &events[1..] } else { &[] });
         }
-        Ok(call("JSON_VALUE", arguments))
+        Ok(Expr::JsonValue(Box::new(JsonValue { document, path, returning, fallbacks })))
     }
 
-    /// `([name] [PARTITION BY …] [ORDER BY …] [frame])`
-    pub(super) fn window(&mut self) -> Parse<ast::WindowSpec> {
-        self.parenthesized(|parser| {
-            let is_named =
-                parser.is_name() && !parser.is_any(&["PARTITION", "ORDER", "ROWS", "RANGE", "GROUPS"]);
-            Ok(ast::WindowSpec {
-                window_name: is_named.then(|| parser.ident()).transpose()?,
-                partition_by: parser.list_after("PARTITION BY", |parser| {
-                    let key = parser.expr()?;
-                    parser.refuse(&["ASC", "DESC"], "ASC and DESC in PARTITION BY").map(|()| key)
-                })?,
-                order_by: parser.order_by()?,
-                window_frame: parser.choose(&FRAME_UNITS).map(|units| parser.frame(units)).transpose()?,
-            })
+    /// `[NULL | ERROR | DEFAULT value]`
+    pub(super) fn fallback<T>(&mut self, value: fn(&mut Self) -> Parse<T>) -> Parse<Option<Fallback<T>>> {
+        Ok(match self.take_one(&["NULL", "ERROR", "DEFAULT"]) {
+            None => None,
+            Some("NULL") => Some(Fallback::Null),
+            Some("ERROR") => Some(Fallback::Error),
+            Some(_) => Some(Fallback::Default(value(self)?)),
         })
     }
 
-    /// `bound` or `BETWEEN bound AND bound`
-    fn frame(&mut self, units: WindowFrameUnits) -> Parse<ast::WindowFrame> {
-        let has_end = self.take("BETWEEN");
-        let start_bound = self.frame_bound()?;
-        let end_bound = has_end.then(|| self.expect("AND").and_then(|()| self.frame_bound())).transpose()?;
-        self.refuse(&["EXCLUDE"], "EXCLUDE")?;
-        Ok(ast::WindowFrame { units, start_bound, end_bound })
+    /// `([name] [PARTITION BY …] [ORDER BY …] [frame])`
+    pub(super) fn window(&mut self) -> Parse<Window> {
+        self.parenthesized(|parser| {
+            let is_named =
+                parser.is_name() && !parser.is_any(&["PARTITION", "ORDER", "ROWS", "RANGE", "GROUPS"]);
+            let base = is_named.then(|| parser.name()).transpose()?;
+            let partition_by = parser.list_after("PARTITION BY", |parser| {
+                let key = parser.expr()?;
+                parser.refuse(&["ASC", "DESC"], "ASC and DESC in PARTITION BY").map(|()| key)
+            })?;
+            Ok(Window { base, partition_by, order_by: parser.order_by()?, frame: parser.frame()? })
+        })
     }
 
-    fn frame_bound(&mut self) -> Parse<WindowFrameBound> {
+    /// `[{ROWS | RANGE} {bound | BETWEEN bound AND bound}]`
+    fn frame(&mut self) -> Parse<Option<Box<Frame>>> {
+        self.refuse(&["GROUPS"], "GROUPS")?;
+        let Some(counts_rows) = self.choose(&[("ROWS", true), ("RANGE", false)]) else { return Ok(None) };
+        let (has_end, start) = (self.take("BETWEEN"), self.frame_bound()?);
+        let end =
+            if has_end { self.expect("AND").and_then(|()| self.frame_bound())? } else { Bound::CurrentRow };
+        self.refuse(&["EXCLUDE"], "EXCLUDE")?;
+        Ok(Some(Box::new(Frame { counts_rows, start, end })))
+    }
+
+    fn frame_bound(&mut self) -> Parse<Bound> {
         if self.take("CURRENT ROW") {
-            return Ok(WindowFrameBound::CurrentRow);
+            return Ok(Bound::CurrentRow);
         }
-        let distance = if self.take("UNBOUNDED") { None } else { Some(self.boxed_expr()?) };
+        let distance = if self.take("UNBOUNDED") { None } else { Some(self.expr()?) };
         Ok(match self.expect_one(&["PRECEDING", "FOLLOWING"])? {
-            "PRECEDING" => WindowFrameBound::Preceding(distance),
-            _ => WindowFrameBound::Following(distance),
+            "PRECEDING" => Bound::Preceding(distance),
+            _ => Bound::Following(distance),
         })
     }
 }

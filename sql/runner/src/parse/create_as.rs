@@ -1,16 +1,18 @@
 //! CREATE TABLE … SELECT.
 
-use sqlparser::ast::Statement;
+use super::{
+    Parse, Parser, Syntax,
+    ast::{CreateTable, Query},
+    scanner::string,
+};
 
-use super::{Parse, Parsed, Parser, Syntax, scanner::string, statement::tree};
-
-/// CREATE TABLE … SELECT, as two statements.
+/// CREATE TABLE … SELECT.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateAs {
     /// The CREATE TABLE without its query.
-    pub create: Parsed,
+    pub table: CreateTable,
     /// The query.
-    pub query: Parsed,
+    pub query: Box<Query>,
     /// The query's text.
     pub text: String,
     /// How rows are added: `INSERT`, `INSERT IGNORE` or `REPLACE`.
@@ -18,16 +20,11 @@ pub struct CreateAs {
 }
 
 impl Parser<'_> {
-    /// `[IGNORE | REPLACE] [AS] query`, after the definition `create`.
-    pub(super) fn create_as(&mut self, create: Syntax) -> Parse<Syntax> {
-        let create = self.finish_part(create);
+    /// `[IGNORE | REPLACE] [AS] query`, after the definition of the table.
+    pub(super) fn create_as(&mut self, table: CreateTable) -> Parse<Syntax> {
         let verb = self.choose(&[("IGNORE", "INSERT IGNORE"), ("REPLACE", "REPLACE")]).unwrap_or("INSERT");
         self.take("AS");
-        let (start, location) = (self.start, self.span().start);
-        let query = self.query()?;
-        self.keep_items(location);
-        let (query, text) = (self.finish_part(tree(Statement::Query(query))), string(self.since(start)));
-        self.parsed.placeholders.clone_from(&query.placeholders);
-        Ok(Syntax::CreateAs(Box::new(CreateAs { create, query, text, verb })))
+        let (start, query) = (self.start, self.query()?);
+        Ok(Syntax::CreateAs(Box::new(CreateAs { table, query, text: string(self.since(start)), verb })))
     }
 }

@@ -1,9 +1,8 @@
-//! The types of columns, variables and casts. The binder checks their names and lengths.
+//! The types of columns, variables and casts. [`TypeName`] checks their names and lengths.
 
-use sqlparser::ast::{self, CharacterLength, DataType, ExactNumberInfo, Ident, ObjectName, TimezoneInfo};
 use twofold_expr::{error::SqlError, expression::string::unhex, sql_mode::SqlMode};
 
-use super::{Parse, Parser, lexer::Kind};
+use super::{Parse, Parser, lexer::Kind, type_name::TypeName};
 
 /// Words that continue the name of a type, as in `NATIONAL CHAR VARYING`.
 const NAME_WORDS: [&str; 7] =
@@ -14,47 +13,42 @@ const CHARSET_WORDS: [(&str, &str); 3] = [("ASCII", "latin1"), ("UNICODE", "ucs2
 
 impl<'t> Parser<'t> {
     /// A type without its character set and collation.
-    pub(super) fn data_type(&mut self) -> Parse<DataType> {
+    pub(super) fn data_type(&mut self) -> Parse<TypeName> {
         if self.kind != Kind::Word {
             return Err(self.wanted("a data type"));
         }
-        let mut name = self.take_value().to_uppercase();
-        match name.as_str() {
-            "ENUM" => {
-                let members = self.parenthesized_list(|parser| parser.member().map(ast::EnumMember::Name))?;
-                return Ok(DataType::Enum(members, None));
+        let mut of = TypeName::new(&self.take_value());
+        match &*of.name {
+            "enum" | "set" => {
+                let member = |parser: &mut Self| Ok(parser.member()?.trim_end_matches(' ').to_owned());
+                return Ok(TypeName { members: self.parenthesized_list(member)?, ..of });
             }
-            "SET" => return self.parenthesized_list(Self::member).map(DataType::Set),
-            "SIGNED" if self.take_any(&["INT", "INTEGER", "INT4"]) => return Ok(DataType::SignedInteger),
-            "UNSIGNED" if self.take_any(&["INT", "INTEGER", "INT4"]) => return Ok(DataType::UnsignedInteger),
-            "REAL" if self.mode.has(SqlMode::REAL_AS_FLOAT) => name = "FLOAT".to_owned(),
-            "SQL_TSI_YEAR" => name = "YEAR".to_owned(),
+            "signed" | "unsigned" if self.take_any(&["INT", "INTEGER", "INT4"]) => {
+                return Ok(TypeName { name: of.name + " integer", ..of });
+            }
+            "real" if self.mode.has(SqlMode::REAL_AS_FLOAT) => of.name = "float".to_owned(),
+            "sql_tsi_year" => of.name = "year".to_owned(),
             _ => {}
         }
-        let (mut lengths, mut unsigned, mut zerofill) = (Vec::new(), false, false);
         loop {
-            if lengths.is_empty() && self.is("(") {
-                lengths = self.parenthesized_list(Self::length)?;
+            if of.arguments.is_empty() && self.is("(") {
+                of.arguments = self.parenthesized_list(Self::length)?;
             } else if let Some(sign) = self.take_one(&["UNSIGNED", "SIGNED", "ZEROFILL"]) {
-                (unsigned, zerofill) = (unsigned || sign == "UNSIGNED", zerofill || sign == "ZEROFILL");
+                // A year is unsigned and has four digits anyway.
+                of.unsigned |= sign != "SIGNED" && of.name != "year";
+                of.zerofill |= sign == "ZEROFILL" && of.name != "year";
             } else if !self.is_any(&["CHAR SET", "CHARACTER SET"])
                 && let Some(word) = self.take_one(&NAME_WORDS)
             {
-                name.extend([" ", word]);
+                of.name.extend([" ", &word.to_lowercase()]);
             } else {
-                break;
+                return Ok(TypeName { name: of.name.replace("varcharacter", "varchar"), ..of });
             }
         }
-        name = name.replace("VARCHARACTER", "VARCHAR");
-        // A year is unsigned and has four digits anyway.
-        if name != "YEAR" {
-            name.extend(unsigned.then_some(" UNSIGNED").into_iter().chain(zerofill.then_some(" ZEROFILL")));
-        }
-        Ok(named_type(name, &lengths))
     }
 
     /// A length or a number of digits. As in MySQL, a fraction is dropped.
-    fn length(&mut self) -> Parse<u64> {
+    fn length(&mut self) -> Parse<u32> {
         if self.kind != Kind::Number || self.token().iter().any(u8::is_ascii_alphabetic) {
             return Err(self.wanted("a length"));
         }
@@ -63,7 +57,7 @@ impl<'t> Parser<'t> {
             .split('.')
             .next()
             .filter(|whole| !whole.is_empty())
-            .map_or(0, |whole| whole.parse().unwrap_or(u64::MAX)))
+            .map_or(0, |whole| whole.parse().unwrap_or(u32::MAX)))
     }
 
     /// A member of an ENUM or SET.
@@ -76,20 +70,21 @@ impl<'t> Parser<'t> {
     }
 
     /// `[CHARACTER SET name | ASCII | UNICODE | BYTE]`
-    pub(super) fn type_charset(&mut self) -> Parse<Option<ObjectName>> {
+    pub(super) fn type_charset(&mut self) -> Parse<Option<String>> {
         if self.take_charset() {
             return self.charset_name().map(Some);
         }
-        Ok(self.choose(&CHARSET_WORDS).map(|name| Ident::new(name).into()))
+        Ok(self.choose(&CHARSET_WORDS).map(str::to_owned))
     }
 
     /// The target of CAST or CONVERT, with its character set.
-    pub(super) fn cast_type(&mut self) -> Parse<(DataType, Option<ObjectName>)> {
+    pub(super) fn cast_type(&mut self) -> Parse<(TypeName, Option<String>)> {
         if self.take_any(&["NCHAR", "NATIONAL CHAR", "NATIONAL CHARACTER"]) {
-            let length = self.is("(").then(|| self.parenthesized(|parser| parser.integer())).transpose()?;
-            let length =
-                length.map(|length| sqlparser::ast::CharacterLength::IntegerLength { length, unit: None });
-            return Ok((DataType::Char(length), Some(sqlparser::ast::Ident::new("utf8mb3").into())));
+            let length = self.is("(").then(|| self.parenthesized(Self::length)).transpose()?;
+            return Ok((
+                TypeName { arguments: Vec::from_iter(length), ..TypeName::new("char") },
+                Some("utf8mb3".into()),
+            ));
         }
         let (data_type, charset) = (self.data_type()?, self.type_charset()?);
         if charset.is_some() {
@@ -109,67 +104,5 @@ impl<'t> Parser<'t> {
                 || self.after("COLLATE", Self::charset_name)?.is_some())
         {}
         Ok(self.since(start))
-    }
-}
-
-/// The tree's variant for a type, or else a custom type with all its words as the name.
-fn named_type(name: String, lengths: &[u64]) -> DataType {
-    use DataType::*;
-    let length = lengths.first().copied();
-    let characters = length.map(|length| CharacterLength::IntegerLength { length, unit: None });
-    let digits = match *lengths {
-        [] => ExactNumberInfo::None,
-        [precision] => ExactNumberInfo::Precision(precision),
-        [precision, scale, ..] => {
-            ExactNumberInfo::PrecisionAndScale(precision, scale.try_into().unwrap_or(i64::MAX))
-        }
-    };
-    match (name.as_str(), lengths.len()) {
-        ("TINYINT", ..2) => TinyInt(length),
-        ("TINYINT UNSIGNED", ..2) => TinyIntUnsigned(length),
-        ("SMALLINT", ..2) => SmallInt(length),
-        ("SMALLINT UNSIGNED", ..2) => SmallIntUnsigned(length),
-        ("MEDIUMINT", ..2) => MediumInt(length),
-        ("MEDIUMINT UNSIGNED", ..2) => MediumIntUnsigned(length),
-        ("INT", ..2) => Int(length),
-        ("INT UNSIGNED", ..2) => IntUnsigned(length),
-        ("INTEGER", ..2) => Integer(length),
-        ("INTEGER UNSIGNED", ..2) => IntegerUnsigned(length),
-        ("BIGINT", ..2) => BigInt(length),
-        ("BIGINT UNSIGNED", ..2) => BigIntUnsigned(length),
-        ("SIGNED", 0) => Signed,
-        ("UNSIGNED", 0) => Unsigned,
-        ("BIT", ..2) => Bit(length),
-        ("BOOL", 0) => Bool,
-        ("BOOLEAN", 0) => Boolean,
-        ("DECIMAL", ..3) => Decimal(digits),
-        ("DECIMAL UNSIGNED", ..3) => DecimalUnsigned(digits),
-        ("DEC", ..3) => Dec(digits),
-        ("NUMERIC", ..3) => Numeric(digits),
-        ("FLOAT", ..3) => Float(digits),
-        ("FLOAT UNSIGNED", ..3) => FloatUnsigned(digits),
-        ("DOUBLE", ..3) => Double(digits),
-        ("DOUBLE UNSIGNED", ..3) => DoubleUnsigned(digits),
-        ("DOUBLE PRECISION", 0) => DoublePrecision,
-        ("REAL", 0) => Real,
-        ("CHAR", ..2) => Char(characters),
-        ("CHARACTER", ..2) => Character(characters),
-        ("VARCHAR", ..2) => Varchar(characters),
-        ("BINARY", ..2) => Binary(length),
-        ("VARBINARY", ..2) => Varbinary(length.map(|length| ast::BinaryLength::IntegerLength { length })),
-        ("TINYTEXT", 0) => TinyText,
-        ("TEXT", 0) => Text,
-        ("MEDIUMTEXT", 0) => MediumText,
-        ("LONGTEXT", 0) => LongText,
-        ("TINYBLOB", 0) => TinyBlob,
-        ("BLOB", ..2) => Blob(length),
-        ("MEDIUMBLOB", 0) => MediumBlob,
-        ("LONGBLOB", 0) => LongBlob,
-        ("JSON", 0) => JSON,
-        ("DATE", 0) => Date,
-        ("TIME", ..2) => Time(length, TimezoneInfo::None),
-        ("DATETIME", ..2) => Datetime(length),
-        ("TIMESTAMP", ..2) => Timestamp(length, TimezoneInfo::None),
-        _ => Custom(Ident::new(name).into(), lengths.iter().map(u64::to_string).collect()),
     }
 }

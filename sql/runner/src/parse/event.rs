@@ -1,6 +1,6 @@
 //! CREATE EVENT and ALTER EVENT.
 
-use super::{Parse, Parser, Syntax, command::Command, program::ProgramName, scanner::string};
+use super::{Parse, Parser, Syntax, program::ProgramName, scanner::string};
 use crate::account::Who;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -10,8 +10,6 @@ pub(crate) struct EventDefinition {
     pub if_not_exists: bool,
     pub name: ProgramName,
     pub clauses: EventClauses,
-    /// The same as they were written.
-    pub clauses_text: String,
     /// The statement after DO.
     pub body: Option<String>,
 }
@@ -69,15 +67,15 @@ impl Parser<'_> {
     pub(super) fn event(&mut self, definer: Option<Who>, is_alter: bool) -> Parse<Syntax> {
         let (if_not_exists, name) = (!is_alter && self.take("IF NOT EXISTS"), self.program_name()?);
         let start = self.start;
-        let (clauses, clauses_text) = (self.event_clauses(is_alter)?, string(self.since(start)));
+        let clauses = self.event_clauses(is_alter)?;
         let mut body = None;
-        if self.is("DO") || !is_alter || clauses_text.is_empty() {
+        if self.is("DO") || !is_alter || self.start == start {
             self.expect("DO")?;
             let start = self.start;
             self.body_statement(0)?;
             body = Some(string(self.since(start)));
         }
-        let event = EventDefinition { is_alter, definer, if_not_exists, name, clauses, clauses_text, body };
-        Ok(self.command(Command::DefineEvent(Box::new(event))))
+        let event = EventDefinition { is_alter, definer, if_not_exists, name, clauses, body };
+        Ok(Syntax::DefineEvent(Box::new(event)))
     }
 }

@@ -4,11 +4,15 @@ use twofold_expr::{error::SqlError, sql_mode::SqlMode, time_zone::TimeZone};
 
 use super::{Parse, Parser, scanner::Scanner, text::quoted};
 
+/// The column with the expiry times of single rows: Unix times in milliseconds, or NULL for a row that does not expire.
+pub const COLUMN: &str = "_expiry_ms";
+
 const UNITS: [&str; 8] = ["SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "QUARTER", "YEAR"];
 
 /// The time at which a row expires.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Expiry {
+pub struct Expiry {
+    /// The column that the time is counted from.
     pub column: String,
     count: u32,
     unit: &'static str,

@@ -9,14 +9,14 @@
 //! | concatenation | `\|\|` under `PIPES_AS_CONCAT`, from the left |
 //! | `simple_expr` | unary `+` `-` `~` `!` `BINARY`, then `COLLATE` |
 
-use sqlparser::ast::{self, BinaryOperator, DateTimeField, Expr, UnaryOperator};
-use twofold_expr::sql_mode::SqlMode;
+use twofold_expr::{expression::Binary, sql_mode::SqlMode};
 
 use super::{
     Parse, Parser,
-    call::call,
+    ast::{Expr, Interval, Prefix},
     lexer::Kind,
     parser::{DEPTH_MAX, overrun},
+    type_name::TypeName,
 };
 
 /// Operators on a path from the root of an expression to a leaf. Binding and evaluation recurse this deep.
@@ -66,8 +66,8 @@ impl Node {
         Node::above(self.height.max(right.height), operator(self.expr, right.expr))
     }
 
-    fn binary(self, op: BinaryOperator, right: Node) -> Parse<Node> {
-        self.join(right, |left, right| Expr::BinaryOp { left, op, right })
+    fn binary(self, operator: Binary, right: Node) -> Parse<Node> {
+        self.join(right, |left, right| Expr::Binary(left, operator, right))
     }
 }
 
@@ -129,20 +129,20 @@ impl Parser<'_> {
 
     fn or(&mut self) -> Parse<Node> {
         let first = self.xor()?;
-        self.chain(first, ["OR", "||"], BinaryOperator::Or, Self::xor)
+        self.chain(first, ["OR", "||"], Expr::Any, Self::xor)
     }
 
     fn xor(&mut self) -> Parse<Node> {
         let mut left = self.and()?;
         while self.take("XOR") {
-            left = left.binary(BinaryOperator::Xor, self.and()?)?;
+            left = left.binary(Binary::Xor, self.and()?)?;
         }
         Ok(left)
     }
 
     fn and(&mut self) -> Parse<Node> {
         let first = self.not()?;
-        self.chain(first, ["AND", "&&"], BinaryOperator::And, Self::not)
+        self.chain(first, ["AND", "&&"], Expr::All, Self::not)
     }
 
     #[inline]
@@ -150,46 +150,46 @@ impl Parser<'_> {
         &mut self,
         first: Node,
         [word, sign]: [&str; 2],
-        op: BinaryOperator,
+        chain: fn(Vec<Expr>) -> Expr,
         part: fn(&mut Self) -> Parse<Node>,
     ) -> Parse<Node> {
-        let mut rest = Vec::new();
+        if !self.is(word) && !self.is(sign) {
+            return Ok(first);
+        }
+        let (mut height, mut parts) = (first.height, vec![*first.expr]);
         while self.take(word) || self.take(sign) {
-            if rest.len() == CHAIN_MAX {
+            if parts.len() > CHAIN_MAX {
                 return Err(overrun(format_args!("an expression chains more than {CHAIN_MAX} AND or OR")));
             }
-            rest.push(part(self)?);
+            let next = part(self)?;
+            height = height.max(next.height);
+            parts.push(*next.expr);
         }
-        if rest.is_empty() { Ok(first) } else { balance(first, rest, &op) }
+        Node::above(height, chain(parts))
     }
 
     fn not(&mut self) -> Parse<Node> {
         if self.nesting.first.is_none() && self.take("NOT") {
-            return self.recurse(Self::not)?.wrap(|expr| Expr::UnaryOp { op: UnaryOperator::Not, expr });
+            return self.recurse(Self::not)?.wrap(|expr| Expr::Unary(Prefix::Not, expr));
         }
         let tested = self.bool_pri()?;
         if !self.take("IS") {
             return Ok(tested);
         }
-        let test = match (self.take("NOT"), self.take_one(&["TRUE", "FALSE", "UNKNOWN"])) {
-            (_, None) => return Err(self.wanted("NULL, TRUE, FALSE or UNKNOWN")),
-            (false, Some("TRUE")) => Expr::IsTrue,
-            (true, Some("TRUE")) => Expr::IsNotTrue,
-            (false, Some("FALSE")) => Expr::IsFalse,
-            (true, Some("FALSE")) => Expr::IsNotFalse,
-            (false, _) => Expr::IsUnknown,
-            (true, _) => Expr::IsNotUnknown,
-        };
-        tested.wrap(test)
+        let negated = self.take("NOT");
+        match self.choose(&[("TRUE", Some(true)), ("FALSE", Some(false)), ("UNKNOWN", None)]) {
+            Some(truth) => tested.wrap(|of| Expr::Is { of, truth, negated }),
+            None => Err(self.wanted("NULL, TRUE, FALSE or UNKNOWN")),
+        }
     }
 
     fn bool_pri(&mut self) -> Parse<Node> {
         let mut left = self.predicate()?;
         loop {
             left = if self.take("IS NULL") {
-                left.wrap(Expr::IsNull)?
+                left.wrap(|of| Expr::Is { of, truth: None, negated: false })?
             } else if self.take("IS NOT NULL") {
-                left.wrap(Expr::IsNotNull)?
+                left.wrap(|of| Expr::Is { of, truth: None, negated: true })?
             } else if let Some(op) = self.comparison() {
                 self.advance();
                 self.compared(left, op)?
@@ -199,33 +199,32 @@ impl Parser<'_> {
         }
     }
 
-    fn comparison(&self) -> Option<BinaryOperator> {
+    fn comparison(&self) -> Option<Binary> {
         Some(match self.token() {
             _ if self.kind != Kind::Sign => return None,
-            b"=" | b"==" => BinaryOperator::Eq,
-            b"<=>" => BinaryOperator::Spaceship,
-            b"<>" | b"!=" => BinaryOperator::NotEq,
-            b"<" => BinaryOperator::Lt,
-            b"<=" => BinaryOperator::LtEq,
-            b">" => BinaryOperator::Gt,
-            b">=" => BinaryOperator::GtEq,
+            b"=" | b"==" => Binary::Equal,
+            b"<=>" => Binary::NullSafeEqual,
+            b"<>" | b"!=" => Binary::NotEqual,
+            b"<" => Binary::Less,
+            b"<=" => Binary::LessOrEqual,
+            b">" => Binary::Greater,
+            b">=" => Binary::GreaterOrEqual,
             _ => return None,
         })
     }
 
-    fn compared(&mut self, left: Node, compare_op: BinaryOperator) -> Parse<Node> {
+    fn compared(&mut self, left: Node, operator: Binary) -> Parse<Node> {
         if !self.is_any(&["ALL (", "ANY (", "SOME ("]) {
-            return left.binary(compare_op, self.predicate()?);
+            return left.binary(operator, self.predicate()?);
         }
-        if compare_op == BinaryOperator::Spaceship {
+        if operator == Binary::NullSafeEqual {
             return Err(self.wanted("a value after <=>"));
         }
-        let quantifier = self.expect_one(&["ALL", "ANY", "SOME"])?;
-        let query = self.measured(|parser| parser.subquery().map(Expr::Subquery))?;
-        left.join(query, |left, right| match quantifier {
-            "ALL" => Expr::AllOp { left, compare_op, right },
-            _ => Expr::AnyOp { left, compare_op, right, is_some: quantifier == "SOME" },
-        })
+        let (is_all, height) = (self.expect_one(&["ALL", "ANY", "SOME"])? == "ALL", left.height);
+        let node = self.measured(|parser| {
+            Ok(Expr::Quantified { of: left.expr, operator, is_all, query: parser.subquery()? })
+        })?;
+        Node::above(height.max(node.height), *node.expr)
     }
 
     fn predicate(&mut self) -> Parse<Node> {
@@ -241,10 +240,10 @@ impl Parser<'_> {
             self.advance();
         }
         if self.take("IN") {
-            let (expr, height) = (left.expr, left.height);
+            let (of, height) = (left.expr, left.height);
             let node = self.measured(|parser| match parser.at_subquery() {
-                true => Ok(Expr::InSubquery { expr, subquery: parser.subquery()?, negated }),
-                false => Ok(Expr::InList { expr, list: parser.in_list()?, negated }),
+                true => Ok(Expr::InQuery { of, query: parser.subquery()?, negated }),
+                false => Ok(Expr::InList { of, list: parser.in_list()?, negated }),
             })?;
             Node::above(height.max(node.height), *node.expr)
         } else if self.take("BETWEEN") {
@@ -252,20 +251,20 @@ impl Parser<'_> {
             self.expect("AND")?;
             let high = self.recurse(Self::predicate)?;
             let height = left.height.max(low.height).max(high.height);
-            Node::above(height, Expr::Between { expr: left.expr, negated, low: low.expr, high: high.expr })
+            Node::above(height, Expr::Between { of: left.expr, bounds: [low.expr, high.expr], negated })
         } else if self.take("LIKE") {
             let mut pattern = self.concatenation()?;
             let escape = self.after("ESCAPE", Self::concatenation)?;
             pattern.height = pattern.height.max(escape.as_ref().map_or(0, |escape| escape.height));
-            let escape_char = escape.map(|escape| escape.expr);
-            left.join(pattern, |expr, pattern| Expr::Like { negated, any: false, expr, pattern, escape_char })
-        } else if let Some(regexp) = self.choose(&[("REGEXP", true), ("RLIKE", false)]) {
-            left.join(self.bit_expr(0)?, |expr, pattern| Expr::RLike { negated, expr, pattern, regexp })
+            let escape = escape.map(|escape| escape.expr);
+            left.join(pattern, |of, pattern| Expr::Like { of, pattern, escape, negated })
+        } else if self.take_any(&["REGEXP", "RLIKE"]) {
+            left.join(self.bit_expr(0)?, |of, pattern| Expr::Regexp { of, pattern, negated })
         } else if self.take("MEMBER OF") || self.is("MEMBER (") && self.take("MEMBER") {
-            left.join(self.simple_expr()?, |value, array| Expr::MemberOf(ast::MemberOf { value, array }))
+            left.join(self.simple_expr()?, Expr::MemberOf)
         } else if self.take("SOUNDS LIKE") {
-            let sound = |node: Node| node.wrap(|expr| call("SOUNDEX", vec![*expr]));
-            sound(left)?.binary(BinaryOperator::Eq, sound(self.bit_expr(0)?)?)
+            let sound = |node: Node| node.wrap(|expr| Expr::call("SOUNDEX", vec![*expr]));
+            sound(left)?.binary(Binary::Equal, sound(self.bit_expr(0)?)?)
         } else {
             Ok(left)
         }
@@ -276,7 +275,7 @@ impl Parser<'_> {
         let mut left = self.concatenation()?;
         while let Some((level, op)) = self.arithmetic().filter(|(level, _)| *level > above) {
             self.advance();
-            let adds = matches!(op, BinaryOperator::Plus | BinaryOperator::Minus);
+            let adds = matches!(op, Binary::Add | Binary::Subtract);
             let right = if adds && self.at_interval() {
                 self.measured(Self::interval)?
             } else {
@@ -288,20 +287,20 @@ impl Parser<'_> {
     }
 
     /// The current operator of `bit_expr` with its level; a higher one binds tighter.
-    fn arithmetic(&self) -> Option<(u8, BinaryOperator)> {
+    fn arithmetic(&self) -> Option<(u8, Binary)> {
         Some(match self.token() {
-            b"|" => (1, BinaryOperator::BitwiseOr),
-            b"&" => (2, BinaryOperator::BitwiseAnd),
-            b"<<" => (3, BinaryOperator::PGBitwiseShiftLeft),
-            b">>" => (3, BinaryOperator::PGBitwiseShiftRight),
-            b"+" => (4, BinaryOperator::Plus),
-            b"-" => (4, BinaryOperator::Minus),
-            b"*" => (5, BinaryOperator::Multiply),
-            b"/" => (5, BinaryOperator::Divide),
-            b"%" => (5, BinaryOperator::Modulo),
-            b"^" => (6, BinaryOperator::BitwiseXor),
-            _ if self.is("MOD") => (5, BinaryOperator::Modulo),
-            _ if self.is("DIV") => (5, BinaryOperator::MyIntegerDivide),
+            b"|" => (1, Binary::BitOr),
+            b"&" => (2, Binary::BitAnd),
+            b"<<" => (3, Binary::ShiftLeft),
+            b">>" => (3, Binary::ShiftRight),
+            b"+" => (4, Binary::Add),
+            b"-" => (4, Binary::Subtract),
+            b"*" => (5, Binary::Multiply),
+            b"/" => (5, Binary::Divide),
+            b"%" => (5, Binary::Remainder),
+            b"^" => (6, Binary::BitXor),
+            _ if self.is("MOD") => (5, Binary::Remainder),
+            _ if self.is("DIV") => (5, Binary::IntegerDivide),
             _ => return None,
         })
     }
@@ -310,7 +309,7 @@ impl Parser<'_> {
         let mut left = self.simple_expr()?;
         while self.mode.has(SqlMode::PIPES_AS_CONCAT) && self.take("||") {
             self.counts.concatenations += 1;
-            left = left.join(self.simple_expr()?, |left, right| call("CONCAT", vec![*left, *right]))?;
+            left = left.join(self.simple_expr()?, |left, right| Expr::call("CONCAT", vec![*left, *right]))?;
         }
         Ok(left)
     }
@@ -318,28 +317,28 @@ impl Parser<'_> {
     fn simple_expr(&mut self) -> Parse<Node> {
         let op = match self.token() {
             _ if self.nesting.first.is_some() => return self.collated(),
-            b"+" => UnaryOperator::Plus,
-            b"-" => UnaryOperator::Minus,
-            b"~" => UnaryOperator::BitwiseNot,
+            b"+" => Prefix::Plus,
+            b"-" => Prefix::Minus,
+            b"~" => Prefix::BitNot,
             // MySQL reads `!!a` as `!a`; a double negation needs a space.
-            b"!" | b"!!" => UnaryOperator::Not,
+            b"!" | b"!!" => Prefix::Not,
             // Alone, as in `SET character_set_results = binary`, it is a name.
             _ if self.is("BINARY") && !self.is("BINARY ,") && !self.advanced().is_at_end() => {
                 self.advance();
-                let cast = |expr: Box<Expr>| super::call::cast(*expr, ast::DataType::Binary(None));
+                let cast = |expr| Expr::Cast(expr, Box::new(TypeName::new("binary")), None);
                 return self.recurse(Self::simple_expr)?.wrap(cast);
             }
             _ => return self.collated(),
         };
         self.advance();
-        self.recurse(Self::simple_expr)?.wrap(|expr| Expr::UnaryOp { op, expr })
+        self.recurse(Self::simple_expr)?.wrap(|expr| Expr::Unary(op, expr))
     }
 
     fn collated(&mut self) -> Parse<Node> {
         let mut node = self.primary()?;
         while !self.nesting.is_default && self.take("COLLATE") {
             let collation = self.charset_name()?;
-            node = node.wrap(|expr| Expr::Collate { expr, collation })?;
+            node = node.wrap(|expr| Expr::Collate(expr, collation))?;
         }
         Ok(node)
     }
@@ -354,17 +353,13 @@ impl Parser<'_> {
         } else if self.at_interval() {
             // Without a plus sign it is an argument of DATE_ADD or the like; the binder refuses it anywhere else.
             let span = self.measured(Self::interval)?;
-            if self.take("+") {
-                span.binary(BinaryOperator::Plus, self.recurse(Self::not)?)
-            } else {
-                Ok(span)
-            }
+            if self.take("+") { span.binary(Binary::Add, self.recurse(Self::not)?) } else { Ok(span) }
         } else if self.take("POSITION (") {
             let needle = self.recurse(|parser| parser.bit_expr(0))?;
             self.expect("IN")?;
             let text = self.measured(Self::expr)?;
             self.expect(")")?;
-            needle.join(text, |expr, r#in| Expr::Position { expr, r#in })
+            needle.join(text, |needle, text| Expr::call("LOCATE", vec![*needle, *text]))
         } else {
             self.measured(Self::operand)
         }
@@ -373,10 +368,9 @@ impl Parser<'_> {
     /// `@name := value`
     fn variable_assignment(&mut self) -> Parse<Node> {
         let name = self.user_variable()?;
-        self.parsed.assigned.insert(name.value[1..].to_lowercase());
+        self.parsed.assigned.insert(name.to_lowercase());
         self.expect(":=")?;
-        let (left, op) = (Box::new(Expr::Identifier(name)), BinaryOperator::Assignment);
-        self.recurse(Self::or)?.wrap(|right| Expr::BinaryOp { left, op, right })
+        self.recurse(Self::or)?.wrap(|value| Expr::Assign(name, value))
     }
 
     /// A subquery, a row, or one expression. Parentheses that open together, as in `((a + b) + c)`, need no recursion.
@@ -394,7 +388,7 @@ impl Parser<'_> {
             let inner = self.measured(|parser| {
                 let first = parser.expr()?;
                 Ok(match parser.list_after(",", Self::expr)? {
-                    rest if !rest.is_empty() => Expr::Tuple([first].into_iter().chain(rest).collect()),
+                    rest if !rest.is_empty() => Expr::Row([first].into_iter().chain(rest).collect()),
                     _ if depth < KEPT_PARENTHESES_MAX => Expr::Nested(Box::new(first)),
                     // The shape of the tree has the grouping, and a node would add to the recursion of its readers.
                     _ => first,
@@ -431,38 +425,12 @@ impl Parser<'_> {
 
     fn interval(&mut self) -> Parse<Expr> {
         self.expect("INTERVAL")?;
-        Ok(Expr::Interval(ast::Interval {
-            value: self.boxed_expr()?,
-            leading_field: Some(self.time_unit()?),
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        }))
+        Ok(Expr::Interval(Interval { count: self.boxed_expr()?, unit: self.time_unit()? }))
     }
 
-    /// A unit of INTERVAL or EXTRACT. The binder checks those that the tree has no variant for, such as `DAY_HOUR`.
-    pub(super) fn time_unit(&mut self) -> Parse<DateTimeField> {
-        let name = self.name()?.to_uppercase();
-        Ok(match name.strip_prefix("SQL_TSI_").unwrap_or(&name) {
-            "YEAR" => DateTimeField::Year,
-            "QUARTER" => DateTimeField::Quarter,
-            "MONTH" => DateTimeField::Month,
-            "WEEK" => DateTimeField::Week(None),
-            "DAY" => DateTimeField::Day,
-            "HOUR" => DateTimeField::Hour,
-            "MINUTE" => DateTimeField::Minute,
-            "SECOND" => DateTimeField::Second,
-            "MICROSECOND" => DateTimeField::Microsecond,
-            _ => DateTimeField::Custom(ast::Ident::new(name)),
-        })
-    }
-}
-
-/// Joins the parts of an associative operator in their order, as a tree of logarithmic height.
-fn balance(first: Node, mut rest: Vec<Node>, op: &BinaryOperator) -> Parse<Node> {
-    let right = rest.split_off((rest.len() / 2 + 1).min(rest.len()));
-    match rest.pop() {
-        None => Ok(first),
-        Some(middle) => balance(first, rest, op)?.binary(op.clone(), balance(middle, right, op)?),
+    /// A unit of INTERVAL or EXTRACT, in lower case. The binder checks it.
+    pub(super) fn time_unit(&mut self) -> Parse<String> {
+        let name = self.name()?.to_lowercase();
+        Ok(name.strip_prefix("sql_tsi_").filter(|simple| !simple.contains('_')).unwrap_or(&name).to_owned())
     }
 }

@@ -1,8 +1,6 @@
 //! FLUSH.
 
-use sqlparser::ast::ObjectName;
-
-use super::{Parse, Parser, Syntax};
+use super::{Parse, Parser, Syntax, ast::Name};
 use crate::account::AccountStatement;
 
 /// The logs and caches. None of them exists here.
@@ -24,7 +22,7 @@ const CACHES: [&str; 11] = [
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Flush {
     /// The tables of FLUSH TABLES; none for all.
-    pub tables: Vec<ObjectName>,
+    pub tables: Vec<Name>,
     /// WITH READ LOCK.
     pub locks: bool,
     /// STATUS.
@@ -34,7 +32,7 @@ pub struct Flush {
 impl Parser<'_> {
     pub(super) fn flush(&mut self) -> Parse<Syntax> {
         if self.advanced().is_at_end() && self.take("PRIVILEGES") {
-            return Ok(Syntax::Account(AccountStatement::Flush));
+            return self.account_statement(AccountStatement::Flush);
         }
         self.no_binlog();
         if !self.take_any(&["TABLE", "TABLES"]) {

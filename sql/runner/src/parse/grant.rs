@@ -28,7 +28,7 @@ impl Parser<'_> {
 
     /// The rest of REVOKE.
     pub(super) fn revoke(&mut self) -> Parse<Syntax> {
-        self.parsed.mysql.account.ignores_missing_grant = self.take("IF EXISTS");
+        self.account.ignores_missing_grant = self.take("IF EXISTS");
         if self.lists_roles("FROM") {
             return self.revoke_roles();
         }
@@ -40,7 +40,7 @@ impl Parser<'_> {
         };
         self.expect("FROM")?;
         let users = self.accounts()?;
-        self.parsed.mysql.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
+        self.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
         self.account_statement(AccountStatement::Revoke { privileges, users })
     }
 
@@ -60,7 +60,7 @@ impl Parser<'_> {
                 if (all | Privilege::GrantOption).contains(privileges)
                     && (level == Level::Table || columns.is_empty()) =>
             {
-                self.parsed.mysql.account.on_columns = columns;
+                self.account.on_columns = columns;
                 Ok((object, privileges))
             }
             Level::Database if columns.is_empty() => {

@@ -1,21 +1,17 @@
-//! The values of IN. A node of the syntax tree takes hundreds of bytes, so a long list keeps runs of its literals as text.
+//! The values of IN. A node of the syntax tree takes much more memory than its text, so a long list keeps runs of its literals as text.
 
-use sqlparser::ast::{self, Expr};
 use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 
-use super::{Parse, Parser, Scanner, lexer::Kind, scanner::string};
+use super::{Parse, Parser, Scanner, ast::Expr, lexer::Kind, scanner::string};
 
 /// The items that precede the first run, and the literals of one run.
 const RUN_LENGTH: usize = 4096;
 /// The literals in all runs of a statement. They do not count as tokens.
 const PACKED_MAX: usize = 1 << 20;
 
-/// The literals for which an item of a list stands, if it is a run.
-pub(crate) fn unpacked(item: &Expr) -> Option<Result<Vec<Expr>, SqlError>> {
-    let Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(text), .. }) = item else {
-        return None;
-    };
-    (text != "?").then(|| Parser::new(Scanner::of(text), SqlMode::default()).list(Parser::expr))
+/// The literals of an [`Expr::Packed`].
+pub fn unpacked(text: &str) -> Result<Vec<Expr>, SqlError> {
+    Parser::new(Scanner::of(text), SqlMode::default()).list(Parser::expr)
 }
 
 impl<'t> Scanner<'t> {
@@ -56,7 +52,6 @@ impl<'t> Parser<'t> {
             return Err(SqlError::not_supported(format_args!("IN lists of more than {PACKED_MAX} values")));
         }
         self.scanner = end;
-        // A placeholder is displayed as its text.
-        Ok(Expr::value(ast::Value::Placeholder(string(self.since(start)))))
+        Ok(Expr::Packed(string(self.since(start))))
     }
 }

@@ -1,9 +1,14 @@
 //! Chooses the `Com_` status variable that counts a statement.
 
-use sqlparser::ast::{SetExpr, Statement};
 use twofold_proto::stored_program::ProgramKind;
 
-use super::{Parsed, Syntax, program::ProgramSyntax, scanner::Scanner, show::Subject};
+use super::{
+    Syntax,
+    ast::{Body, NewRows, Transaction},
+    program::ProgramSyntax,
+    scanner::Scanner,
+    show::Subject,
+};
 use crate::counter::Counter;
 
 /// The first words of the statements whose syntax tree does not decide. The first match counts.
@@ -100,13 +105,26 @@ const FIRST_WORDS: &[(&str, Counter)] = &[
 ];
 
 /// The counter of a valid statement with this text.
-pub(super) fn of(text: &str, parsed: &Parsed) -> Option<Counter> {
+pub(super) fn of(text: &str, statement: &Syntax) -> Option<Counter> {
     let by_words = || Scanner::of(text).choose(FIRST_WORDS);
-    Some(match &parsed.statement {
-        _ if parsed.command.is_some() => return by_words(),
+    Some(match statement.explained() {
         // Some forms of SHOW are parsed into queries.
-        Syntax::Tree(_) if Scanner::of(text).is("SHOW") => return by_words(),
-        Syntax::Tree(statement) => return of_tree(statement).or_else(by_words),
+        Syntax::Query(_) if !Scanner::of(text).is("SHOW") => Counter::Select,
+        Syntax::Insert(insert) => {
+            let selects =
+                matches!(&insert.source, NewRows::Query(rows) if !matches!(rows.body, Body::Values(_)));
+            match (insert.replaces, selects) {
+                (false, false) => Counter::Insert,
+                (false, true) => Counter::InsertSelect,
+                (true, false) => Counter::Replace,
+                (true, true) => Counter::ReplaceSelect,
+            }
+        }
+        Syntax::Update(update) if update.tables.joins.is_empty() => Counter::Update,
+        Syntax::Update(_) => Counter::UpdateMulti,
+        Syntax::Delete(delete) if delete.targets.is_empty() => Counter::Delete,
+        Syntax::Delete(_) => Counter::DeleteMulti,
+        Syntax::Transaction(Transaction::RollbackTo(_)) => Counter::RollbackToSavepoint,
         Syntax::View(_) => Counter::CreateView,
         Syntax::Listing(listing) => match listing.subject {
             Subject::Databases => Counter::ShowDatabases,
@@ -114,7 +132,7 @@ pub(super) fn of(text: &str, parsed: &Parsed) -> Option<Counter> {
             Subject::Columns { .. } => Counter::ShowFields,
             Subject::Index(_) => Counter::ShowKeys,
             Subject::Variables { .. } => Counter::ShowVariables,
-            Subject::Status => Counter::ShowStatus,
+            Subject::Status { .. } => Counter::ShowStatus,
             _ => return by_words(),
         },
         Syntax::Program(program) if let ProgramSyntax::Create(definition) = &**program => {
@@ -125,31 +143,5 @@ pub(super) fn of(text: &str, parsed: &Parsed) -> Option<Counter> {
             }
         }
         _ => return by_words(),
-    })
-}
-
-fn of_tree(statement: &Statement) -> Option<Counter> {
-    Some(match statement {
-        Statement::Query(query) => match &*query.body {
-            SetExpr::Update(write) | SetExpr::Delete(write) => return of_tree(write),
-            _ => Counter::Select,
-        },
-        Statement::Insert(insert) => {
-            let selects =
-                insert.source.as_ref().is_some_and(|rows| !matches!(*rows.body, SetExpr::Values(_)));
-            match (insert.replace_into, selects) {
-                (false, false) => Counter::Insert,
-                (false, true) => Counter::InsertSelect,
-                (true, false) => Counter::Replace,
-                (true, true) => Counter::ReplaceSelect,
-            }
-        }
-        Statement::Update(update) if update.table.joins.is_empty() => Counter::Update,
-        Statement::Update(_) => Counter::UpdateMulti,
-        Statement::Delete(delete) if delete.tables.is_empty() && delete.using.is_none() => Counter::Delete,
-        Statement::Delete(_) => Counter::DeleteMulti,
-        Statement::Explain { statement, .. } => return of_tree(statement),
-        Statement::Rollback { savepoint: Some(_), .. } => Counter::RollbackToSavepoint,
-        _ => return None,
     })
 }

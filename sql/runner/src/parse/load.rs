@@ -1,12 +1,16 @@
 //! LOAD DATA LOCAL INFILE.
 
-use sqlparser::ast::{self, Assignment, ObjectName};
 use twofold_expr::{
     error::{SqlError, codes},
     expression::string::unhex,
 };
 
-use super::{Parse, Parser, Syntax, lexer::Kind, scanner::string};
+use super::{
+    Parse, Parser, Syntax,
+    ast::{Assignment, Name},
+    lexer::Kind,
+    scanner::string,
+};
 use crate::delimited::Format;
 
 /// The most bytes in a terminator or a line prefix, which are compared at every position of the file.
@@ -20,14 +24,16 @@ pub struct LoadData {
     /// REPLACE.
     pub replace: bool,
     /// The table.
-    pub table: ObjectName,
+    pub table: Name,
+    /// The names after PARTITION.
+    pub partitions: Vec<String>,
     /// CHARACTER SET.
     pub charset: Option<String>,
     /// The FIELDS, LINES and IGNORE clauses.
     pub format: Format,
     /// The column or `@variable` of each field; empty for all columns.
-    pub targets: Vec<ast::Ident>,
-    /// The SET clause. The variables among `targets` are quoted in it, so that they are bound like columns.
+    pub targets: Vec<String>,
+    /// The SET clause. The variables among `targets` are columns in it.
     pub assignments: Vec<Assignment>,
 }
 
@@ -49,18 +55,27 @@ impl Parser<'_> {
         let replace = self.take_one(&["IGNORE", "REPLACE"]) == Some("REPLACE");
         self.expect("INTO TABLE")?;
         let table = self.object_name()?;
-        self.parsed.mysql.written_partitions = self.partition_selection()?;
+        let partitions = self.partition_selection()?;
         let charset = self.take_charset().then(|| self.name_or_string()).transpose()?;
         self.refuse_named("LOAD DATA … ", &["COMPRESSION", "ROWS IDENTIFIED BY"])?;
         let format = self.file_format()?;
         let targets = if self.is("(") { self.load_targets(&table)? } else { Vec::new() };
         let assignments = self.list_after("SET", Self::assignment)?;
         self.refuse_named("LOAD DATA … ", &["PARALLEL", "MEMORY", "ALGORITHM"])?;
-        Ok(Syntax::Load(Box::new(LoadData { file, replace, table, charset, format, targets, assignments })))
+        Ok(Syntax::Load(Box::new(LoadData {
+            file,
+            replace,
+            table,
+            partitions,
+            charset,
+            format,
+            targets,
+            assignments,
+        })))
     }
 
     /// `([{column | @variable}, …])`. A column can be qualified by the table's name.
-    fn load_targets(&mut self, table: &ObjectName) -> Parse<Vec<ast::Ident>> {
+    fn load_targets(&mut self, table: &Name) -> Parse<Vec<String>> {
         let variables =
             self.tokens().take_while(|token| !token.is(")")).filter(|token| token.kind == Kind::UserVariable);
         self.field_variables = variables.map(|token| token.value().to_lowercase()).collect();
@@ -70,22 +85,21 @@ impl Parser<'_> {
         {
             self.field_variables.remove(&token.value().to_lowercase());
         }
-        let table = table.0.last().and_then(|part| part.as_ident()).map(|table| &table.value);
         self.parenthesized_items(|parser| {
             if parser.kind == Kind::UserVariable {
-                return parser.user_variable();
+                return Ok(format!("@{}", parser.user_variable()?));
             }
             let mut parts = vec![parser.ident()?];
             while parts.len() < 3 && parser.take(".") {
                 parts.push(parser.ident()?);
             }
             match &parts[..] {
-                [.., qualifier, column] if Some(&qualifier.value) != table => {
+                [.., qualifier, column] if qualifier.value != table.last() => {
                     let text =
                         format!("Unknown column '{}.{}' in 'field list'", qualifier.value, column.value);
                     Err(SqlError::new(codes::UNKNOWN_COLUMN, text))
                 }
-                _ => Ok(parts.remove(parts.len() - 1)),
+                _ => Ok(parts.remove(parts.len() - 1).value),
             }
         })
     }

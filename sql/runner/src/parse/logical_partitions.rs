@@ -4,10 +4,9 @@
 
 use std::fmt;
 
-use sqlparser::ast::ObjectName;
 use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 
-use super::{Parser, scanner::Scanner, text::quoted};
+use super::{Parser, ast::Name, scanner::Scanner, text::quoted};
 
 pub(crate) const MAXVALUE: &str = "MAXVALUE";
 /// As in MySQL.
@@ -55,7 +54,7 @@ pub(crate) enum PartitionChange {
     Reorganize(Vec<String>, Vec<Partition>),
     /// Adds this many hash partitions, or removes them if it is negative.
     Resize(isize),
-    Exchange(String, ObjectName),
+    Exchange(String, Name),
     /// REBUILD, ANALYZE and the like, which act on the whole table.
     Maintain(Option<Vec<String>>),
 }

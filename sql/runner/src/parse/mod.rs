@@ -1,4 +1,4 @@
-//! Text → syntax tree, by one recursive-descent grammar. The crate `sqlparser` supplies only the types of the tree.
+//! Text → syntax tree, by one recursive-descent grammar.
 //!
 //! | Layer | Files |
 //! |---|---|
@@ -8,23 +8,21 @@
 //! | Expressions | `expression`, `operand`, `in_list`, `call`, `data_type` |
 //! | Queries and writes | `query`, `tables`, `label`, `write`, `rows`, `template`, `load` |
 //! | Definitions | `define`, `column`, `key`, `partition`, `create_as`, `alter`, `view`, `program` |
-//! | Other statements | `session`, `show`, `command`, `flush`, `account`, `grant`, `named` |
+//! | Other statements | `session`, `show`, `flush`, `account`, `grant`, `named` |
 //!
-//! To add a statement, write its rule as a method of `Parser` in the file of its area, and list its first words in
-//! `statement::STATEMENTS` and `kind::FIRST_WORDS`. A clause that the tree cannot hold goes into `MysqlClauses`. Valid MySQL that
-//! Twofold lacks gets error 1235 from `Scanner::refuse`, never a syntax error.
+//! Valid MySQL that Twofold lacks gets error 1235 from `Scanner::refuse`, never a syntax error.
 //!
 //! The most deeply nested statements need a thread with several MiB of stack, more than Rust gives a new thread by default.
 
 mod account;
 pub(crate) mod alter;
+pub mod ast;
 pub(crate) mod audit;
 mod call;
-pub(crate) mod column;
-pub(crate) mod command;
+mod column;
 pub(crate) mod create_as;
 mod data_type;
-pub(crate) mod define;
+mod define;
 pub mod digest;
 pub(crate) mod event;
 pub(crate) mod expiry;
@@ -33,7 +31,7 @@ pub mod flush;
 mod grant;
 pub mod hint;
 pub(crate) mod in_list;
-pub(crate) mod key;
+mod key;
 mod kind;
 mod label;
 pub(crate) mod lexer;
@@ -51,7 +49,7 @@ pub mod quoting;
 mod role;
 pub mod rows;
 mod scanner;
-pub(crate) mod search;
+mod search;
 mod session;
 pub mod show;
 mod show_query;
@@ -61,31 +59,104 @@ mod tables;
 pub mod template;
 pub mod template_cache;
 pub mod text;
+pub mod type_name;
 pub mod view;
 mod write;
 
 use std::collections::BTreeSet;
 
-use sqlparser::{ast, tokenizer::Location};
 use twofold_expr::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
 };
 
 pub use self::define::ENGINES_WITHOUT_ROWS;
-pub(crate) use self::{parser::Parser, query::query_of_table, scanner::Scanner, session::ALL_VARIABLES};
-use self::{partition::Partitioning, rows::PlainRows, scanner::Parse};
-use super::account::AccountStatement;
+use self::{
+    ast::Name,
+    program::{ProgramName, ProgramSyntax},
+    scanner::Parse,
+};
+pub(crate) use self::{parser::Parser, scanner::Scanner, session::ALL_VARIABLES};
+use super::account::AccountCommand;
 
 /// What a statement says.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Syntax {
-    /// Its syntax tree.
-    Tree(Box<ast::Statement>),
-    /// Something about users.
-    Account(AccountStatement),
+    /// A query.
+    Query(Box<ast::Query>),
+    /// INSERT or REPLACE.
+    Insert(Box<ast::Insert>),
+    /// UPDATE.
+    Update(Box<ast::Update>),
+    /// DELETE.
+    Delete(Box<ast::Delete>),
+    /// EXPLAIN.
+    Explain {
+        /// A query or a write.
+        statement: Box<Syntax>,
+        /// ANALYZE.
+        analyzes: bool,
+        /// FORMAT.
+        format: Option<ExplainFormat>,
+    },
+    /// A statement about the transaction or about table locks.
+    Transaction(ast::Transaction),
+    /// SET or RESET PERSIST.
+    Set(Vec<ast::Setting>),
+    /// USE.
+    Use(String),
+    /// KILL.
+    Kill {
+        /// The number of the connection.
+        connection: Box<ast::Expr>,
+        /// KILL QUERY.
+        is_query: bool,
+    },
+    /// CREATE DATABASE.
+    CreateDatabase {
+        /// The database.
+        name: String,
+        /// IF NOT EXISTS.
+        if_not_exists: bool,
+        /// CHARACTER SET.
+        charset: Option<String>,
+        /// COLLATE.
+        collation: Option<String>,
+    },
+    /// CREATE TABLE without a query.
+    CreateTable(Box<ast::CreateTable>),
+    /// DROP of tables, views or a database.
+    Drop {
+        /// The kind of object.
+        kind: ast::Dropped,
+        /// IF EXISTS.
+        if_exists: bool,
+        /// The objects.
+        names: Vec<Name>,
+    },
+    /// TRUNCATE.
+    Truncate(Name),
+    /// A statement about users or roles.
+    Account(Box<AccountCommand>),
     /// ANALYZE TABLE, with its tables.
-    Analyze(Vec<ast::ObjectName>),
+    Analyze(Vec<Name>),
+    /// CHECKSUM TABLE, with its tables and whether it has QUICK.
+    Checksum(Vec<Name>, bool),
+    /// ALTER TABLE … ANALYZE PARTITION and the like. Partitions have no storage of their own.
+    MaintainPartitions {
+        /// The table.
+        table: Name,
+        /// The partitions, or `None` for ALL.
+        partitions: Option<Vec<String>>,
+        /// The equivalent statement for the whole table.
+        whole: Box<Syntax>,
+    },
+    /// CREATE EVENT or ALTER EVENT.
+    DefineEvent(Box<event::EventDefinition>),
+    /// DROP EVENT, and whether it has IF EXISTS.
+    DropEvent(ProgramName, bool),
+    /// SHOW CREATE EVENT.
+    ShowCreateEvent(ProgramName),
     /// CREATE VIEW or ALTER VIEW.
     View(Box<view::ViewDefinition>),
     /// FLUSH.
@@ -101,7 +172,44 @@ pub enum Syntax {
     /// CREATE TABLE … SELECT.
     CreateAs(Box<create_as::CreateAs>),
     /// A statement about stored programs, or an expression of one.
-    Program(Box<program::ProgramSyntax>),
+    Program(Box<ProgramSyntax>),
+}
+
+impl Syntax {
+    /// Whether it creates, changes or drops a database or an object in one, other than a temporary table.
+    pub(crate) fn is_schema_change(&self) -> bool {
+        match self {
+            Syntax::CreateTable(create) => !create.is_temporary,
+            Syntax::CreateAs(create) => !create.table.is_temporary,
+            Syntax::Drop { kind, .. } => *kind != ast::Dropped::TemporaryTable,
+            Syntax::MaintainPartitions { whole, .. } => whole.is_schema_change(),
+            Syntax::Program(syntax) => {
+                matches!(
+                    **syntax,
+                    ProgramSyntax::Create(_) | ProgramSyntax::Alter(..) | ProgramSyntax::Drop(..)
+                )
+            }
+            Syntax::CreateDatabase { .. } | Syntax::Truncate(_) | Syntax::View(_) | Syntax::Alter(_) => true,
+            Syntax::DefineEvent(_) | Syntax::DropEvent(..) => true,
+            _ => false,
+        }
+    }
+
+    /// The statement that it explains, or else itself.
+    pub(crate) fn explained(&self) -> &Syntax {
+        if let Syntax::Explain { statement, .. } = self { statement } else { self }
+    }
+}
+
+/// The value of FORMAT in EXPLAIN.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExplainFormat {
+    /// TRADITIONAL.
+    Traditional,
+    /// JSON.
+    Json,
+    /// TREE.
+    Tree,
 }
 
 /// A variable that a statement assigns to.
@@ -113,70 +221,13 @@ pub enum VariableName {
     Local(String),
 }
 
-/// An item of SET that selects character sets.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum CharsetSetting {
-    /// NAMES, with its collation.
-    Names(String, Option<String>),
-    /// CHARACTER SET.
-    CharacterSet(String),
-}
-
-/// The clauses of MySQL that the released types of the tree have no place for.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct MysqlClauses {
-    /// The items of SET that are no assignments, each with its position among all items.
-    pub charsets: Vec<(usize, CharsetSetting)>,
-    /// The database that qualifies each table of LOCK TABLES.
-    pub locked_databases: Vec<Option<ast::Ident>>,
-    /// Whether COMMIT or ROLLBACK has RELEASE.
-    pub releases: bool,
-    /// The connection of KILL, unless it is a number.
-    pub killed: Option<Box<ast::Expr>>,
-    /// Whether ALTER TABLE has ORDER BY.
-    pub orders_rows: bool,
-    /// Whether SHOW STATUS has GLOBAL.
-    pub shows_global: bool,
-    /// The indexes and the columns of which ALTER TABLE changes the visibility, and whether each becomes invisible.
-    pub index_visibility: Vec<(String, bool)>,
-    pub column_visibility: Vec<(String, bool)>,
-    pub partitions: Option<logical_partitions::PartitionChange>,
-    /// The table and the partitions of ANALYZE PARTITION and the like.
-    pub maintained: Option<(ast::ObjectName, Option<Vec<String>>)>,
-    /// The character sets and collations of columns of JSON_TABLE, by the positions of their names.
-    pub json_charsets: Vec<(sqlparser::tokenizer::Location, [Option<ast::ObjectName>; 2])>,
-    /// The mode of each MATCH, by the position of that word.
-    pub match_modes: Vec<(sqlparser::tokenizer::Location, search::MatchMode)>,
-    /// The options of keys, by the position of each key's first part.
-    pub key_options: Vec<(sqlparser::tokenizer::Location, key::KeyOption)>,
-    /// The PARTITION clause of INSERT or LOAD DATA.
-    pub written_partitions: Vec<ast::Ident>,
-    /// Whether it is the expression that chooses the branch of a CASE statement.
-    pub is_case_statement: bool,
-    /// The option TTL, or `Some(None)` for REMOVE TTL.
-    pub expiry: Option<Option<expiry::Expiry>>,
-    pub account: crate::role::AccountClauses,
-}
-
 /// A statement as it was written.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Parsed {
     /// What it says.
     pub statement: Syntax,
-    /// Set for a statement that has no variant of [`Syntax`]. `statement` is then only a view for released programs.
-    pub(crate) command: Option<command::Command>,
-    /// Where its placeholders are, in their order.
-    placeholders: Vec<Location>,
-    /// The texts of what it selects.
-    pub items: Vec<String>,
-    /// The same for every SELECT in it, by the location of that keyword.
-    select_lists: Vec<(Location, Vec<String>)>,
-    /// The PARTITION BY clause of a table.
-    pub partition_by: Option<Partitioning>,
-    /// Rows of an INSERT behind those of the syntax tree.
-    pub rows: PlainRows,
-    /// Whether an UPDATE or DELETE has IGNORE.
-    pub(crate) ignore: bool,
+    /// The number of its placeholders.
+    pub placeholders: usize,
     /// The variables of SELECT … INTO.
     pub(crate) into: Vec<VariableName>,
     /// In a stored program, the variables that it can see.
@@ -191,7 +242,8 @@ pub struct Parsed {
     pub(crate) time_limit: Option<std::time::Duration>,
     /// The variables that SET_VAR hints name, in lower case, and their values.
     pub(crate) variable_hints: Vec<(String, twofold_expr::value::Datum)>,
-    pub(crate) mysql: MysqlClauses,
+    /// Whether a select list names [`expiry::COLUMN`].
+    pub(crate) selects_expiry: bool,
     /// Counts its executions. `None` for a part of a statement or program.
     pub(crate) kind: Option<crate::counter::Counter>,
     /// An estimate of its memory while it is bound and planned; 0 for a part of a statement or program.
@@ -199,17 +251,10 @@ pub struct Parsed {
 }
 
 impl Parsed {
-    /// A statement without placeholders, select lists or clauses that the syntax tree lacks.
     fn plain(statement: Syntax) -> Parsed {
         Parsed {
             statement,
-            command: None,
-            placeholders: Vec::new(),
-            items: Vec::new(),
-            select_lists: Vec::new(),
-            partition_by: None,
-            rows: PlainRows::default(),
-            ignore: false,
+            placeholders: 0,
             into: Vec::new(),
             locals: None,
             assigned: BTreeSet::new(),
@@ -217,34 +262,10 @@ impl Parsed {
             reads_gtids: false,
             time_limit: None,
             variable_hints: Vec::new(),
-            mysql: MysqlClauses::default(),
+            selects_expiry: false,
             kind: None,
             bytes: 0,
         }
-    }
-
-    /// The label of item `index` of a SELECT of this statement, if the item has no alias.
-    pub fn label(&self, select: &ast::Select, index: usize, expr: &ast::Expr) -> String {
-        let list = self.select_lists.iter().find(|(at, _)| *at == select.select_token.0.span.start);
-        label::label(expr, list.and_then(|(_, items)| items.get(index)).map_or("", String::as_str))
-    }
-
-    /// Whether the text of an item in one of its select lists contains this name, which is in lower case.
-    pub(crate) fn selects(&self, name: &str) -> bool {
-        let mut items = self.select_lists.iter().flat_map(|(_, items)| items);
-        items.any(|item| {
-            item.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case(name))
-        })
-    }
-
-    /// How many placeholders it has.
-    pub fn placeholders(&self) -> usize {
-        self.placeholders.len()
-    }
-
-    /// Which placeholder stands here.
-    pub fn placeholder(&self, at: Location) -> Option<usize> {
-        self.placeholders.binary_search(&at).ok()
     }
 }
 
@@ -271,11 +292,11 @@ pub(crate) fn parse_within(text: &str, mode: SqlMode, bytes: usize) -> Result<Pa
         Some(definition) => definition,
         None => Parser::within(text, mode, bytes, Parser::statement)?,
     };
-    parsed.kind = kind::of(text, &parsed);
+    parsed.kind = kind::of(text, &parsed.statement);
     Ok(parsed)
 }
 
-/// Parses the stored text of a column's expression or of a CHECK constraint. The [`Parsed`] has its labels.
+/// Parses the stored text of a column's expression or of a CHECK constraint.
 pub(crate) fn parse_expression(text: &str) -> Result<(Parsed, ast::Expr), SqlError> {
     let mut expr = None;
     let parsed = Parser::whole(text, SqlMode::default(), |parser| {
@@ -283,7 +304,7 @@ pub(crate) fn parse_expression(text: &str) -> Result<(Parsed, ast::Expr), SqlErr
         Ok(Syntax::Do(Vec::new()))
     })?;
     match expr {
-        Some(expr) if parsed.placeholders() == 0 => Ok((parsed, expr)),
+        Some(expr) if parsed.placeholders == 0 => Ok((parsed, expr)),
         _ => Err(Scanner::of(text).wanted("an expression without placeholders")),
     }
 }
@@ -327,39 +348,45 @@ mod tests {
     }
 
     #[test]
-    fn forms_of_mysql_have_their_places_in_the_tree() {
-        let text = |text: &str| match parse(text).map(|parsed| parsed.statement) {
-            Ok(Syntax::Tree(statement)) => statement.to_string(),
-            Ok(other) => format!("{other:?}"),
-            Err(error) => error.text,
-        };
-        assert_eq!(text("SET @a := 1, @b = 2"), "SET @a = 1, @b = 2");
-        assert_eq!(text("SET @a := (@b := 2)"), "SET @a = (@b := 2)");
-        assert_eq!(
-            text("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"),
-            "START TRANSACTION ISOLATION LEVEL SNAPSHOT, READ ONLY"
-        );
-        assert_eq!(text("SHOW CREATE TABLE t"), "SHOW CREATE TABLE t");
-        let status = text("SHOW FUNCTION STATUS WHERE Db = 'd'");
-        assert!(status.ends_with("AS shown WHERE Db = 'd'"), "{status}");
-        let status = text("SHOW TABLE STATUS FROM `it's` LIKE 'a%'");
-        assert!(status.ends_with("TABLE_SCHEMA = 'it''s') AS shown WHERE Name LIKE 'a%'"), "{status}");
+    fn synonyms_have_the_same_tree() {
+        let tree = |text: &str| parse(text).unwrap().statement;
+        for [one, other] in [
+            ["SET @a := 1, @B = 2", "SET @a = 1, @b = 2"],
+            ["SET GLOBAL a = 1, b = DEFAULT", "SET @@global.a = 1, @@persist.B = default"],
+            [
+                "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
+                "BEGIN READ ONLY, WITH CONSISTENT SNAPSHOT",
+            ],
+            ["DO 1 IS UNKNOWN, 1 MOD 2, 1 && 2 AND 3", "DO 1 IS NULL, 1 % 2, 1 AND 2 AND 3"],
+            ["DO POSITION(1 IN 2), SUBSTR(1 FROM 2 FOR 3)", "DO POSITION(1 IN 2), SUBSTRING(1, 2, 3)"],
+        ] {
+            assert_eq!(tree(one), tree(other), "{one}");
+        }
+        assert_ne!(tree("SET GLOBAL a = 1, @@b = 2"), tree("SET GLOBAL a = 1, b = 2"));
     }
 
     #[test]
     fn placeholders_are_counted_in_their_order() {
-        let parsed = parse("SELECT ?, '?', a FROM t WHERE b = ? AND c = ?").unwrap();
-        assert_eq!(parsed.placeholders(), 3);
-        assert_eq!(parsed.placeholder(Location::new(1, 35)), Some(1));
-        assert_eq!(parsed.placeholder(Location::new(1, 36)), None);
+        let parsed = parse("DO ?, '?', ?").unwrap();
+        let text = ast::Expr::Literal(ast::Literal::Text("?".into()));
+        assert_eq!(
+            parsed.statement,
+            Syntax::Do(vec![ast::Expr::Placeholder(0), text, ast::Expr::Placeholder(1)])
+        );
+        assert_eq!(parsed.placeholders, 2);
     }
 
     #[test]
     fn items_are_named_as_they_are_written() {
-        let items = |text: &str| parse(text).unwrap().items;
-        assert_eq!(items("SELECT 1+1,\n  'ä' ,f( a, b ) FROM t"), ["1+1", "'ä'", "f( a, b )"]);
-        assert_eq!(items("SELECT a"), ["a"]);
-        assert_eq!(items("DELETE FROM t"), [""; 0]);
+        let items = |text: &str| {
+            let Syntax::Query(query) = parse(text).unwrap().statement else { panic!("{text}") };
+            let label = |item: &ast::SelectItem| match item {
+                ast::SelectItem::Expr { label, .. } => label.clone(),
+                all => panic!("{all:?}"),
+            };
+            query.body.first_select().unwrap().items.iter().map(label).collect::<Vec<_>>()
+        };
+        assert_eq!(items("SELECT 1+1,\n  'ä' ,f( a, b ), (t.a) FROM t"), ["1+1", "ä", "f( a, b )", "a"]);
         // In one go: each from the beginning of the line would take minutes.
         let many =
             format!("SELECT {}", vec!["'0123456789012345678901234567890123456789'"; 100_000].join(","));

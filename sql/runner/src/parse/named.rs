@@ -37,18 +37,17 @@ pub fn is_named(text: &str) -> bool {
 /// 1064.
 pub fn parse(text: &str) -> Result<Named, SqlError> {
     let mut parser = Parser::new(Scanner::of(text).limited(), SqlMode::default());
-    let variable = |parser: &mut Parser<'_>| Ok(parser.user_variable()?.value.split_off(1));
     let verb = parser.expect_one(&["PREPARE", "EXECUTE", "DEALLOCATE PREPARE", "DROP PREPARE"])?;
     let name = parser.name()?;
     let action = match verb {
         "PREPARE" => {
             parser.expect("FROM")?;
             match parser.kind {
-                Kind::UserVariable => Action::PrepareVariable(variable(&mut parser)?),
+                Kind::UserVariable => Action::PrepareVariable(parser.user_variable()?),
                 _ => Action::Prepare(parser.string()?),
             }
         }
-        "EXECUTE" => Action::Execute(parser.list_after("USING", variable)?),
+        "EXECUTE" => Action::Execute(parser.list_after("USING", Parser::user_variable)?),
         _ => Action::Deallocate,
     };
     parser.expect_end().map(|()| Named { name, action })

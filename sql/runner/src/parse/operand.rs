@@ -1,12 +1,12 @@
 //! The operands of expressions: literals, names, variables and CASE.
 
-use sqlparser::ast::{
-    self, BinaryOperator, DataType, Expr, Ident, TimezoneInfo, Value, ValueWithSpan,
-    helpers::attached_token::AttachedToken,
-};
 use twofold_expr::{charset, error::SqlError};
 
-use super::{Parse, Parser, call::function, lexer::Kind};
+use super::{
+    Parse, Parser,
+    ast::{Call, Case, Expr, Literal, Name, TemporalType},
+    lexer::Kind,
+};
 use crate::session::GTID_VARIABLES;
 
 /// Functions that need no parentheses.
@@ -26,11 +26,8 @@ const NILADIC: [&str; 9] = [
 const NO_OPERANDS: [&str; 7] = ["NOT", "AND", "OR", "XOR", "SELECT", "FROM", "WHERE"];
 
 /// The keywords of date and time literals, with their ODBC escapes.
-const TEMPORAL: [(&str, &str, DataType); 3] = [
-    ("DATE", "D", DataType::Date),
-    ("TIME", "T", DataType::Time(None, TimezoneInfo::None)),
-    ("TIMESTAMP", "TS", DataType::Timestamp(None, TimezoneInfo::None)),
-];
+const TEMPORAL: [(TemporalType, &str); 3] =
+    [(TemporalType::Date, "D"), (TemporalType::Time, "T"), (TemporalType::Timestamp, "TS")];
 
 /// Whether the word names the character set of the literal after it, as `_utf8mb4` does.
 pub(super) fn is_introducer(word: &[u8]) -> bool {
@@ -41,72 +38,76 @@ impl Parser<'_> {
     pub(super) fn operand(&mut self) -> Parse<Expr> {
         let kind = self.kind;
         match kind {
-            Kind::Word if self.is_any(&["NULL", "TRUE", "FALSE"]) => self.literal().map(Expr::Value),
+            Kind::Word if self.is_any(&["NULL", "TRUE", "FALSE"]) => self.constant(),
             Kind::Word if self.is_any(&NO_OPERANDS) => Err(self.wanted("an expression")),
             Kind::Word if self.take("CASE") => self.case(),
             Kind::Word | Kind::Qualified | Kind::QuotedName => self.named_operand(),
             Kind::UserVariable => {
-                self.user_variable().and_then(|name| self.json_path(Expr::Identifier(name)))
+                let name = self.user_variable()?;
+                // The variables that receive the fields of LOAD DATA are bound like columns.
+                let is_field =
+                    !self.field_variables.is_empty() && self.field_variables.contains(&name.to_lowercase());
+                self.json_path(if is_field {
+                    Expr::Name(Name::new(format!("@{name}")))
+                } else {
+                    Expr::UserVariable(name)
+                })
             }
             Kind::SystemVariable => {
-                let (span, mut name) = (self.span(), format!("@@{}", self.take_value()));
+                let mut name = self.take_value();
                 while self.take(".") {
                     name.extend([".", &self.name_or_string()?]);
                 }
-                let variable = name.rsplit(['.', '@']).next().unwrap_or_default();
+                let variable = name.rsplit('.').next().unwrap_or_default();
                 self.parsed.reads_gtids |=
                     GTID_VARIABLES.iter().any(|known| known.eq_ignore_ascii_case(variable));
-                Ok(Expr::Identifier(Ident::with_span(span, name)))
+                Ok(Expr::SystemVariable(name))
             }
             Kind::Sign if self.take("{") => self.odbc_escape(),
-            _ => self.literal().map(Expr::Value),
+            _ => self.constant(),
         }
     }
 
-    /// A number, string, placeholder, NULL, TRUE or FALSE. Adjacent strings are one.
-    pub(super) fn literal(&mut self) -> Parse<ValueWithSpan> {
-        let (kind, mut span) = (self.kind, self.span());
-        let value = match kind {
-            Kind::Number => Value::Number(self.take_value(), false),
-            Kind::Hex => Value::HexStringLiteral(self.take_value()),
-            // A bit literal carries hexadecimal digits too.
-            Kind::Bits => Value::SingleQuotedByteStringLiteral(self.take_value()),
-            Kind::String | Kind::NationalString => {
-                let (first, mut text) = (self.token()[0], self.take_value());
-                while self.is_string() {
-                    span.end = self.span().end;
-                    text += &self.take_value();
-                }
-                match first {
-                    b'\'' => Value::SingleQuotedString(text),
-                    b'"' => Value::DoubleQuotedString(text),
-                    _ => Value::NationalStringLiteral(text),
-                }
-            }
-            _ if self.take("?") => {
-                self.parsed.placeholders.push(span.start);
-                Value::Placeholder("?".to_owned())
-            }
-            _ if self.take("NULL") => Value::Null,
-            _ if self.take("TRUE") => Value::Boolean(true),
-            _ if self.take("FALSE") => Value::Boolean(false),
-            _ => return Err(self.wanted("an expression")),
-        };
-        Ok(value.with_span(span))
+    /// A literal or a placeholder.
+    fn constant(&mut self) -> Parse<Expr> {
+        if !self.take("?") {
+            return self.literal().map(Expr::Literal);
+        }
+        self.parsed.placeholders += 1;
+        Ok(Expr::Placeholder(self.parsed.placeholders - 1))
     }
 
-    /// `@name`, as a name that includes the sign.
-    pub(super) fn user_variable(&mut self) -> Parse<Ident> {
+    /// A number, a string, NULL, TRUE or FALSE. Adjacent strings are one.
+    pub(super) fn literal(&mut self) -> Parse<Literal> {
+        let kind = self.kind;
+        Ok(match kind {
+            Kind::Number => Literal::Number(self.take_value()),
+            Kind::Hex => Literal::Hex(self.take_value()),
+            Kind::Bits => Literal::Bits(self.take_value()),
+            Kind::String | Kind::NationalString => {
+                let mut text = self.take_value();
+                while self.is_string() {
+                    text += &self.take_value();
+                }
+                if kind == Kind::String { Literal::Text(text) } else { Literal::National(text) }
+            }
+            _ if self.take("NULL") => Literal::Null,
+            _ if self.take("TRUE") => Literal::Boolean(true),
+            _ if self.take("FALSE") => Literal::Boolean(false),
+            _ => return Err(self.wanted("an expression")),
+        })
+    }
+
+    /// The name in `@name`.
+    pub(super) fn user_variable(&mut self) -> Parse<String> {
         if self.kind != Kind::UserVariable {
             return Err(self.wanted("a user variable"));
         }
-        let (span, name) = (self.span(), self.take_value());
+        let name = self.take_value();
         if name.is_empty() || name.starts_with('@') {
             return Err(SqlError::not_supported("a user variable whose name is empty or starts with @"));
         }
-        let is_field =
-            !self.field_variables.is_empty() && self.field_variables.contains(&name.to_lowercase());
-        Ok(Ident { value: format!("@{name}"), quote_style: is_field.then_some('`'), span })
+        Ok(name)
     }
 
     /// A column, a call, or a literal that begins with a word.
@@ -120,27 +121,23 @@ impl Parser<'_> {
                     std::iter::from_fn(|| self.take(".").then(|| self.ident())).collect::<Parse<Vec<_>>>()?,
                 );
                 match self.is("(") {
-                    true => self.ordinary_call(parts.into()),
-                    false => self.json_path(Expr::CompoundIdentifier(parts)),
+                    true => self.ordinary_call(Name(parts)),
+                    false => self.json_path(Expr::Name(Name(parts))),
                 }
             }
-            Kind::String
-                if let Some((.., data_type)) = TEMPORAL.iter().find(|(keyword, ..)| word.is(keyword)) =>
-            {
-                self.temporal_literal(data_type.clone())
+            Kind::String if let Some((of, _)) = TEMPORAL.iter().find(|(of, _)| word.is(of.keyword())) => {
+                Ok(Expr::Temporal(*of, self.string()?))
             }
             Kind::String | Kind::Hex | Kind::Bits
                 if word.kind == Kind::Word && is_introducer(word.token()) =>
             {
-                Ok(Expr::Prefixed { prefix: name, value: Box::new(Expr::Value(self.literal()?)) })
+                Ok(Expr::Introduced(name.value, self.literal()?))
             }
-            _ if word.is_any(&NILADIC) => {
-                Ok(Expr::Function(function(name.into(), ast::FunctionArguments::None)))
-            }
+            _ if word.is_any(&NILADIC) => Ok(Expr::Call(Box::new(Call::new(name.into(), Vec::new())))),
             Kind::Word | Kind::Qualified | Kind::QuotedName if word.is("MATCH") && self.has_against() => {
-                self.match_against(name)
+                self.match_against()
             }
-            _ => self.json_path(Expr::Identifier(name)),
+            _ => self.json_path(Expr::Name(name.into())),
         }
     }
 
@@ -152,28 +149,21 @@ impl Parser<'_> {
 
     /// `[-> path | ->> path]` after a column.
     fn json_path(&mut self, column: Expr) -> Parse<Expr> {
-        match self.choose(&[("->", BinaryOperator::Arrow), ("->>", BinaryOperator::LongArrow)]) {
-            Some(op) => Ok(Expr::BinaryOp {
-                left: Box::new(column),
-                op,
-                right: Box::new(Expr::Value(self.literal()?)),
-            }),
+        match self.choose(&[("->", false), ("->>", true)]) {
+            Some(unquotes) => {
+                Ok(Expr::JsonPath { of: Box::new(column), path: Box::new(self.constant()?), unquotes })
+            }
             None => Ok(column),
         }
-    }
-
-    fn temporal_literal(&mut self, data_type: DataType) -> Parse<Expr> {
-        let value = ValueWithSpan { span: self.span(), value: Value::SingleQuotedString(self.string()?) };
-        Ok(Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }))
     }
 
     /// The rest of `{word expression}`, which ODBC and JDBC drivers pass on. The word matters only before a date or time.
     fn odbc_escape(&mut self) -> Parse<Expr> {
         let word = self.scanner;
         self.name()?;
-        let inner = match TEMPORAL.iter().find(|(_, escape, _)| word.is(escape) && self.is_string()) {
-            Some((.., data_type)) => {
-                let literal = self.temporal_literal(data_type.clone())?;
+        let inner = match TEMPORAL.iter().find(|(_, escape)| word.is(escape) && self.is_string()) {
+            Some((of, _)) => {
+                let literal = Expr::Temporal(*of, self.string()?);
                 self.expr_after(literal)?
             }
             None => self.expr_or_query()?,
@@ -183,17 +173,15 @@ impl Parser<'_> {
 
     /// The rest of `CASE [value] WHEN … THEN … [ELSE …] END`.
     fn case(&mut self) -> Parse<Expr> {
-        let operand = if self.is("WHEN") { None } else { Some(self.boxed_expr()?) };
-        let mut conditions = Vec::new();
+        let operand = if self.is("WHEN") { None } else { Some(self.expr()?) };
+        let mut branches = Vec::new();
         self.expect("WHEN")?;
-        while conditions.is_empty() || self.take("WHEN") {
+        while branches.is_empty() || self.take("WHEN") {
             let condition = self.expr()?;
             self.expect("THEN")?;
-            conditions.push(ast::CaseWhen { condition, result: self.expr()? });
+            branches.push((condition, self.expr()?));
         }
-        let else_result = self.after("ELSE", Self::boxed_expr)?;
-        self.expect("END")?;
-        let (case_token, end_token) = (AttachedToken::empty(), AttachedToken::empty());
-        Ok(Expr::Case { case_token, end_token, operand, conditions, else_result })
+        let otherwise = self.after("ELSE", Self::expr)?;
+        self.expect("END").map(|()| Expr::Case(Box::new(Case { operand, branches, otherwise })))
     }
 }

@@ -5,17 +5,20 @@ use std::{
     ops::{Deref, DerefMut},
 };
 
-use sqlparser::{
-    ast::{Ident, ObjectName, ObjectNamePart},
-    tokenizer::{Location, Span},
-};
 use twofold_expr::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
 };
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::{Parse, Parsed, Scanner, Syntax, expression::Nesting, lexer::Kind, scanner::too_many_tokens};
+use super::{
+    Parse, Parsed, Scanner, Syntax,
+    ast::{Ident, Name},
+    expression::Nesting,
+    lexer::Kind,
+    scanner::too_many_tokens,
+};
+use crate::account::AccountClauses;
 
 /// How deep expressions, queries and joins may stand in each other.
 pub(super) const DEPTH_MAX: usize = 330;
@@ -37,8 +40,10 @@ const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 pub(crate) struct Parser<'t> {
     pub scanner: Scanner<'t>,
     pub(super) mode: SqlMode,
-    /// Collects what the syntax tree cannot hold.
+    /// Collects the properties of the whole statement.
     pub(super) parsed: Parsed,
+    /// The clauses so far of a statement about accounts.
+    pub(super) account: AccountClauses,
     pub(super) nesting: Nesting,
     pub(super) counts: Counts,
     /// Whether the current query can have INTO.
@@ -49,8 +54,6 @@ pub(crate) struct Parser<'t> {
     pub(super) field_variables: BTreeSet<String>,
     depth: usize,
     query_depth: usize,
-    /// The latest offset whose location is known.
-    located: (usize, Location),
 }
 
 /// How often a statement has some constructs.
@@ -122,7 +125,7 @@ impl<'t> Parser<'t> {
             field_variables: BTreeSet::new(),
             depth: 0,
             query_depth: 0,
-            located: (0, Location::new(1, 1)),
+            account: AccountClauses::default(),
         }
     }
 
@@ -164,7 +167,7 @@ impl<'t> Parser<'t> {
         let tokens = allowed.saturating_sub(parser.remaining);
         parser.parsed.bytes =
             text.len() + tokens * TOKEN_BYTES + parser.counts.packed_values * PACKED_VALUE_BYTES;
-        if parser.parsed.placeholders.len() > PLACEHOLDERS_MAX {
+        if parser.parsed.placeholders > PLACEHOLDERS_MAX {
             let text = "Prepared statement contains too many placeholders";
             return Err(SqlError::new(codes::TOO_MANY_PLACEHOLDERS, text));
         }
@@ -174,21 +177,6 @@ impl<'t> Parser<'t> {
     /// Ends a statement that is a part of another.
     pub(super) fn finish_part(&mut self, statement: Syntax) -> Parsed {
         Parsed { statement, ..std::mem::replace(&mut self.parsed, Parsed::plain(Syntax::Do(Vec::new()))) }
-    }
-
-    /// The lines and characters of the current token, which count from 1.
-    pub(super) fn span(&mut self) -> Span {
-        let after = |mut at: Location, text: &[u8]| {
-            for &byte in text {
-                match byte {
-                    b'\n' => at = Location::new(at.line + 1, 1),
-                    _ => at.column += u64::from(byte & 0xc0 != 0x80),
-                }
-            }
-            at
-        };
-        self.located = (self.start, after(self.located.1, &self.text()[self.located.0..self.start]));
-        Span::new(self.located.1, after(self.located.1, self.token()))
     }
 
     /// Applies a rule that can lead to itself.
@@ -263,37 +251,41 @@ impl<'t> Parser<'t> {
     }
 
     /// An alias. Unlike in MySQL, it can have the form of a user variable.
-    pub(super) fn alias(&mut self) -> Parse<Ident> {
-        if self.kind == Kind::UserVariable { self.user_variable() } else { self.ident() }
+    pub(super) fn alias(&mut self) -> Parse<String> {
+        if self.kind == Kind::UserVariable {
+            Ok(format!("@{}", self.user_variable()?))
+        } else {
+            self.name_or_string()
+        }
     }
 
     /// A name. Unlike in MySQL, a string can stand for any name outside expressions.
     pub(super) fn ident(&mut self) -> Parse<Ident> {
-        let quote_style = match self.kind {
+        let quote = match self.kind {
             Kind::Word | Kind::Qualified => None,
             Kind::QuotedName | Kind::String => Some(char::from(self.token()[0])),
             _ => return Err(self.wanted("a name")),
         };
-        Ok(Ident { quote_style, span: self.span(), value: self.take_value() })
+        Ok(Ident { quote, start: self.start, value: self.take_value() })
     }
 
     /// `[(name, …)]`
-    pub(super) fn optional_names(&mut self) -> Parse<Vec<Ident>> {
-        if self.is("(") { self.parenthesized_list(Self::ident) } else { Ok(Vec::new()) }
+    pub(super) fn optional_names(&mut self) -> Parse<Vec<String>> {
+        if self.is("(") { self.parenthesized_list(|parser| parser.name_or_string()) } else { Ok(Vec::new()) }
     }
 
     /// `name[.name…]`. It stops before `.*`.
-    pub(super) fn object_name(&mut self) -> Parse<ObjectName> {
-        let mut parts = vec![ObjectNamePart::Identifier(self.ident()?)];
+    pub(super) fn object_name(&mut self) -> Parse<Name> {
+        let mut parts = vec![self.ident()?];
         while self.is(".") && !self.is(". *") {
             self.advance();
-            parts.push(ObjectNamePart::Identifier(self.ident()?));
+            parts.push(self.ident()?);
         }
-        Ok(ObjectName(parts))
+        Ok(Name(parts))
     }
 
     /// `{TABLE | TABLES} name, …`
-    pub(super) fn table_list(&mut self) -> Parse<Vec<ObjectName>> {
+    pub(super) fn table_list(&mut self) -> Parse<Vec<Name>> {
         self.expect_one(&["TABLE", "TABLES"])?;
         self.list(Self::object_name)
     }
@@ -309,8 +301,8 @@ impl<'t> Parser<'t> {
     }
 
     /// The name of a character set or collation, without quotes.
-    pub(super) fn charset_name(&mut self) -> Parse<ObjectName> {
-        Ok(Ident::new(self.name_or_string()?).into())
+    pub(super) fn charset_name(&mut self) -> Parse<String> {
+        self.name_or_string()
     }
 }
 

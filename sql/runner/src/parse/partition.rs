@@ -1,6 +1,5 @@
 //! The PARTITION BY clause of a table, and the clauses that select or manage its partitions.
 
-use sqlparser::ast::Ident;
 use twofold_expr::error::{SqlError, codes};
 
 use super::{
@@ -19,23 +18,19 @@ pub struct Partitioning {
     pub is_hash: bool,
 }
 
-impl Parser<'_> {
-    /// `[PARTITION BY …]`. KEY, and HASH of one column, also place the rows.
-    pub(super) fn partition_by(&mut self) -> Parse<()> {
-        if !self.take("PARTITION BY") {
-            return Ok(());
-        }
-        let all = self.logical_partitions()?;
+impl LogicalPartitions {
+    /// KEY, and HASH of one column, also place the rows.
+    pub fn placement(&self) -> Option<Partitioning> {
         let column = |key: &String| {
             let mut scanner = Scanner::of(key);
             scanner.name().ok().filter(|_| scanner.is_at_end())
         };
-        let columns = all.keys.iter().map(column).collect::<Option<_>>().filter(|_| all.is_hashed());
-        self.parsed.partition_by = columns.map(|columns| Partitioning { columns, is_hash: !all.has_columns });
-        self.parsed.mysql.partitions = Some(PartitionChange::Define(all));
-        Ok(())
+        let columns = self.keys.iter().map(column).collect::<Option<_>>().filter(|_| self.is_hashed())?;
+        Some(Partitioning { columns, is_hash: !self.has_columns })
     }
+}
 
+impl Parser<'_> {
     /// `scheme [PARTITIONS count] [SUBPARTITION BY scheme [SUBPARTITIONS count]] [(partition, …)]`
     pub(super) fn logical_partitions(&mut self) -> Parse<LogicalPartitions> {
         let mut all = self.partition_scheme("PARTITIONS")?;
@@ -93,15 +88,17 @@ impl Parser<'_> {
     }
 
     /// `[PARTITION (name, …)]` after a table.
-    pub(super) fn partition_selection(&mut self) -> Parse<Vec<Ident>> {
-        Ok(self.after("PARTITION", |parser| parser.parenthesized_list(Self::ident))?.unwrap_or_default())
+    pub(super) fn partition_selection(&mut self) -> Parse<Vec<String>> {
+        Ok(self
+            .after("PARTITION", |parser| parser.parenthesized_list(|parser| parser.name_or_string()))?
+            .unwrap_or_default())
     }
 
     /// Passes an expression, and returns its text.
     pub(super) fn expression_source(&mut self) -> Parse<String> {
-        let (start, placeholders) = (self.scanner, self.parsed.placeholders());
+        let (start, placeholders) = (self.scanner, self.parsed.placeholders);
         self.expr()?;
-        if self.parsed.placeholders() > placeholders {
+        if self.parsed.placeholders > placeholders {
             return Err(start.wanted("an expression without placeholders"));
         }
         Ok(string(self.since(start.start)))
@@ -192,13 +189,16 @@ impl Parser<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::parse::parse;
+    use crate::parse::{Syntax, parse};
 
     #[test]
     fn the_clause_names_columns_of_a_key_or_hash() {
         let by = |clause: &str| {
             let parsed = parse(&format!("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b)) {clause}"));
-            let found = parsed.map_err(|error| error.number())?.partition_by;
+            let Syntax::CreateTable(table) = parsed.map_err(|error| error.number())?.statement else {
+                panic!("{clause}")
+            };
+            let found = table.partitions.and_then(|partitions| partitions.placement());
             Ok(found.map(|found| (found.columns.join(","), found.is_hash)))
         };
         assert_eq!(by(""), Ok(None));

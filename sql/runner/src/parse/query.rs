@@ -1,18 +1,18 @@
 //! Queries: WITH, set operations, SELECT, TABLE and VALUES, and the clauses after them.
 
-use sqlparser::{
-    ast::{
-        self, Expr, Ident, Query, SelectItem, SetExpr, SetOperator, SetQuantifier,
-        helpers::attached_token::AttachedToken,
-    },
-    keywords::Keyword,
-    tokenizer::{Location, Span, Token, TokenWithSpan, Word},
-};
 use twofold_expr::error::{SqlError, codes};
+use twofold_proto::message::WhenLocked;
 
 use super::{
-    Parse, Parser, Scanner, VariableName, expression::PARENTHESES_MAX, label::shortened, lexer::Kind,
-    tables::plain_table,
+    Parse, Parser, Scanner, Syntax, VariableName,
+    ast::{
+        Body, CommonTable, Expr, LockClause, NamedTable, Query, Select, SelectItem, SetOperation, SortKey,
+        Table, With,
+    },
+    expiry,
+    expression::PARENTHESES_MAX,
+    label::label,
+    lexer::Kind,
 };
 
 /// The operators that are words.
@@ -102,72 +102,9 @@ impl Scanner<'_> {
     }
 }
 
-/// A query without clauses after its body.
-pub(super) fn query_of(with: Option<ast::With>, body: SetExpr) -> Box<Query> {
-    Box::new(Query {
-        with,
-        body: Box::new(body),
-        order_by: None,
-        limit_clause: None,
-        fetch: None,
-        locks: Vec::new(),
-        for_clause: None,
-        settings: None,
-        format_clause: None,
-        pipe_operators: Vec::new(),
-    })
-}
-
-/// A SELECT without clauses, whose keyword has this span.
-fn select_of(span: Span, projection: Vec<SelectItem>) -> Box<ast::Select> {
-    let word = Word { value: "SELECT".to_owned(), quote_style: None, keyword: Keyword::SELECT };
-    Box::new(ast::Select {
-        select_token: TokenWithSpan::new(Token::Word(word), span).into(),
-        optimizer_hints: Vec::new(),
-        distinct: None,
-        select_modifiers: None,
-        top: None,
-        top_before_distinct: false,
-        projection,
-        exclude: None,
-        into: None,
-        from: Vec::new(),
-        lateral_views: Vec::new(),
-        prewhere: None,
-        selection: None,
-        connect_by: Vec::new(),
-        group_by: ast::GroupByExpr::Expressions(Vec::new(), Vec::new()),
-        cluster_by: Vec::new(),
-        distribute_by: Vec::new(),
-        sort_by: Vec::new(),
-        having: None,
-        named_window: Vec::new(),
-        qualify: None,
-        window_before_qualify: false,
-        value_table_mode: None,
-        flavor: ast::SelectFlavor::Standard,
-    })
-}
-
-fn wildcard(token: Token, span: Span) -> ast::WildcardAdditionalOptions {
-    ast::WildcardAdditionalOptions {
-        wildcard_token: TokenWithSpan::new(token, span).into(),
-        ..Default::default()
-    }
-}
-
-/// `SELECT * FROM table`, which the keyword TABLE with this span stands for.
-fn select_all(span: Span, table: ast::TableFactor) -> SetExpr {
-    let keyword = Word { value: "TABLE".to_owned(), quote_style: None, keyword: Keyword::TABLE };
-    let mut select = select_of(span, vec![SelectItem::Wildcard(wildcard(Token::Word(keyword), span))]);
-    select.from.push(ast::TableWithJoins { relation: table, joins: Vec::new() });
-    SetExpr::Select(select)
-}
-
-/// The query `SELECT * FROM table`.
-pub(crate) fn query_of_table(table: ast::TableFactor) -> Box<Query> {
-    query_of(None, select_all(Span::empty(), table))
-}
+/// The modifiers of SELECT that only tune MySQL's storage engines and caches.
+const TUNING: [&str; 5] =
+    ["HIGH_PRIORITY", "SQL_SMALL_RESULT", "SQL_BIG_RESULT", "SQL_BUFFER_RESULT", "SQL_NO_CACHE"];
 
 fn misplaced_into() -> SqlError {
     let text = "Misplaced INTO clause, INTO is not allowed inside subqueries, and must be placed at end of UNION clauses.";
@@ -176,22 +113,9 @@ fn misplaced_into() -> SqlError {
 
 impl Parser<'_> {
     /// The query of a statement, after its WITH clause. Only it can have INTO.
-    pub(super) fn outermost_query(&mut self, with: Option<ast::With>) -> Parse<Box<Query>> {
-        let start = self.span().start;
+    pub(super) fn outermost_query(&mut self, with: Option<With>) -> Parse<Syntax> {
         self.allows_into = true;
-        let has_items = with.is_none();
-        let query = self.query_after(with)?;
-        if has_items {
-            self.keep_items(start);
-        }
-        Ok(query)
-    }
-
-    /// Makes the select list of the SELECT at `start`, if there is one, that of the statement.
-    pub(super) fn keep_items(&mut self, start: Location) {
-        if let Some((_, items)) = self.parsed.select_lists.iter().find(|(at, _)| *at == start) {
-            self.parsed.items = items.clone();
-        }
+        self.query_after(with).map(Syntax::Query)
     }
 
     pub(super) fn query(&mut self) -> Parse<Box<Query>> {
@@ -208,46 +132,39 @@ impl Parser<'_> {
     }
 
     /// `[WITH [RECURSIVE] name [(column, …)] AS (query), …]`
-    pub(super) fn with(&mut self) -> Parse<Option<ast::With>> {
+    pub(super) fn with(&mut self) -> Parse<Option<With>> {
         self.after("WITH", |parser| {
-            let recursive = parser.take("RECURSIVE");
-            let cte_tables = parser.list(|parser| {
-                let name = parser.ident()?;
-                let alias = parser.alias_with_columns(name, false)?;
+            let is_recursive = parser.take("RECURSIVE");
+            let tables = parser.list(|parser| {
+                let name = parser.name_or_string()?;
+                let alias = parser.alias_with_columns(name)?;
                 parser.expect("AS")?;
-                let (query, closing_paren_token) = (parser.subquery()?, AttachedToken::empty());
-                Ok(ast::Cte { alias, query, from: None, materialized: None, closing_paren_token })
+                Ok(CommonTable { alias, query: parser.subquery()? })
             })?;
-            Ok(ast::With { with_token: AttachedToken::empty(), recursive, cte_tables })
+            Ok(With { is_recursive, tables })
         })
     }
 
-    fn query_after(&mut self, with: Option<ast::With>) -> Parse<Box<Query>> {
-        let mut query = query_of(with, self.set_operations(false)?);
-        self.query_clauses(&mut query)?;
-        Ok(query)
+    fn query_after(&mut self, with: Option<With>) -> Parse<Box<Query>> {
+        let mut query = Query::of(self.set_operations(false)?);
+        query.with = with;
+        self.query_clauses(&mut query).map(|()| query)
     }
 
     /// `[ORDER BY …] [LIMIT …] [FOR UPDATE …]`. Unlike in MySQL, INTO can stand before or after any clause.
     pub(super) fn query_clauses(&mut self, query: &mut Query) -> Parse<()> {
         self.variables_into()?;
-        let keys = self.order_by()?;
-        if !keys.is_empty() {
-            query.order_by =
-                Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), interpolate: None });
-            self.variables_into()?;
-        }
-        query.limit_clause = self.limit()?;
+        query.order_by = self.order_by()?;
         self.variables_into()?;
-        while let Some(lock_type) = self.choose(&[
-            ("FOR UPDATE", ast::LockType::Update),
-            ("FOR SHARE", ast::LockType::Share),
-            ("LOCK IN SHARE MODE", ast::LockType::Share),
-        ]) {
+        (query.limit, query.offset) = self.limit()?;
+        self.variables_into()?;
+        while let Some(is_exclusive) =
+            self.choose(&[("FOR UPDATE", true), ("FOR SHARE", false), ("LOCK IN SHARE MODE", false)])
+        {
             let tables = self.list_after("OF", Self::target_name)?;
-            let nonblock =
-                self.choose(&[("NOWAIT", ast::NonBlock::Nowait), ("SKIP LOCKED", ast::NonBlock::SkipLocked)]);
-            let clause = |of| ast::LockClause { lock_type, of, nonblock };
+            let when_locked = self.choose(&[("NOWAIT", WhenLocked::Fail), ("SKIP LOCKED", WhenLocked::Skip)]);
+            let clause =
+                |of| LockClause { is_exclusive, of, when_locked: when_locked.unwrap_or(WhenLocked::Wait) };
             query.locks.extend(tables.is_empty().then(|| clause(None)));
             query.locks.extend(tables.into_iter().map(Some).map(clause));
             self.variables_into()?;
@@ -256,152 +173,139 @@ impl Parser<'_> {
     }
 
     /// A chain of INTERSECT, or else one of UNION and EXCEPT, which bind less tightly.
-    fn set_operations(&mut self, intersects: bool) -> Parse<SetExpr> {
+    fn set_operations(&mut self, intersects: bool) -> Parse<Body> {
         let operators: &[_] = match intersects {
-            true => &[("INTERSECT", SetOperator::Intersect)],
-            false => &[("UNION", SetOperator::Union), ("EXCEPT", SetOperator::Except)],
+            true => &[("INTERSECT", SetOperation::Intersect)],
+            false => &[("UNION", SetOperation::Union), ("EXCEPT", SetOperation::Except)],
         };
         let operand =
             |parser: &mut Self| if intersects { parser.query_primary() } else { parser.set_operations(true) };
         let mut left = operand(self)?;
-        while let Some(op) = self.choose(operators) {
+        while let Some(operation) = self.choose(operators) {
             if self.allows_into && !self.parsed.into.is_empty() {
                 return Err(misplaced_into());
             }
-            match op {
-                SetOperator::Union => self.counts.unions += 1,
+            match operation {
+                SetOperation::Union => self.counts.unions += 1,
                 _ => self.counts.other_set_operations += 1,
             }
             self.counts.check()?;
-            let quantifier = self.choose(&[
-                ("ALL", SetQuantifier::All),
-                ("DISTINCT", SetQuantifier::Distinct),
-                ("DISTINCTROW", SetQuantifier::Distinct),
-            ]);
-            let (set_quantifier, right) =
-                (quantifier.unwrap_or(SetQuantifier::None), Box::new(operand(self)?));
-            left = SetExpr::SetOperation { left: Box::new(left), op, set_quantifier, right };
+            let (is_all, right) = (self.quantifier() == Some(false), Box::new(operand(self)?));
+            left = Body::SetOperation { left: Box::new(left), operation, is_all, right };
         }
         Ok(left)
     }
 
-    fn query_primary(&mut self) -> Parse<SetExpr> {
+    /// `[ALL | DISTINCT]`, as whether it is DISTINCT.
+    pub(super) fn quantifier(&mut self) -> Option<bool> {
+        self.choose(&[("ALL", false), ("DISTINCT", true), ("DISTINCTROW", true)])
+    }
+
+    fn query_primary(&mut self) -> Parse<Body> {
         if self.is("(") {
-            return self.nested_query(Self::query).map(SetExpr::Query);
+            return self.nested_query(Self::query).map(Body::Query);
         }
-        let span = self.span();
+        let span = self.start..self.end;
         let keyword = self.take_one(&["SELECT", "TABLE", "VALUES"]).ok_or_else(|| self.wanted("a query"))?;
         self.counts.selects += 1;
         self.parsed.uses_rows |= keyword != "SELECT";
         self.counts.check()?;
         match keyword {
-            "SELECT" => self.select(span).map(SetExpr::Select),
-            "TABLE" => Ok(select_all(span, plain_table(self.object_name()?, None, Vec::new()))),
-            _ => {
-                let rows = self.list(|parser| parser.expect("ROW").and_then(|()| parser.row_of_values()))?;
-                Ok(SetExpr::Values(ast::Values { explicit_row: true, value_keyword: false, rows }))
+            "SELECT" => self.select().map(Body::Select),
+            "TABLE" => {
+                let table = NamedTable {
+                    name: self.object_name()?,
+                    partitions: Vec::new(),
+                    alias: None,
+                    hints: Vec::new(),
+                };
+                Ok(Query::of_table(Table::Named(table), span).body)
             }
+            _ => self
+                .list(|parser| parser.expect("ROW").and_then(|()| parser.row_of_values()))
+                .map(Body::Values),
         }
     }
 
     /// `([value, …])`
-    pub(super) fn row_of_values(&mut self) -> Parse<ast::Parens<Vec<Expr>>> {
-        let (opening_token, closing_token) = (AttachedToken::empty(), AttachedToken::empty());
-        Ok(ast::Parens { opening_token, content: self.parenthesized_items(Self::expr)?, closing_token })
+    pub(super) fn row_of_values(&mut self) -> Parse<Vec<Expr>> {
+        self.parenthesized_items(Self::expr)
     }
 
-    /// The rest of a SELECT whose keyword has this span, up to ORDER BY.
-    fn select(&mut self, span: Span) -> Parse<Box<ast::Select>> {
+    /// The rest of a SELECT, up to ORDER BY.
+    fn select(&mut self) -> Parse<Box<Select>> {
         if std::mem::take(&mut self.allows_time_limit) {
             self.parsed.time_limit = super::hint::time_limit(self.gap());
         }
         self.variable_hints();
-        let mut select = select_of(span, Vec::new());
+        let mut select = Box::<Select>::default();
         self.select_modifiers(&mut select)?;
-        let mut texts = Vec::new();
-        select.projection = self.list(|parser| {
-            let (start, item) = (parser.start, parser.select_item()?);
-            texts.push(shortened(&String::from_utf8_lossy(parser.since(start))));
-            Ok(item)
-        })?;
-        self.parsed.select_lists.push((span.start, texts));
+        select.items = self.list(Self::select_item)?;
         self.variables_into()?;
         select.from = self.list_after("FROM", Self::joined_table)?;
         self.variables_into()?;
-        select.selection = self.after("WHERE", Self::expr)?;
+        select.filter = self.after("WHERE", Self::expr)?;
         self.variables_into()?;
         if self.take("GROUP BY") {
-            select.group_by = self.group_by()?;
+            (select.group_by, select.is_rollup) = self.group_by()?;
             self.variables_into()?;
         }
         select.having = self.after("HAVING", Self::expr)?;
         self.variables_into()?;
-        select.named_window = self.list_after("WINDOW", |parser| {
-            let name = parser.ident()?;
+        select.windows = self.list_after("WINDOW", |parser| {
+            let name = parser.name_or_string()?;
             parser.expect("AS")?;
-            Ok(ast::NamedWindowDefinition(name, ast::NamedWindowExpr::WindowSpec(parser.window()?)))
+            Ok((name, parser.window()?))
         })?;
         self.refuse(&["QUALIFY"], "QUALIFY")?;
         self.variables_into()?;
         Ok(select)
     }
 
-    fn select_modifiers(&mut self, select: &mut ast::Select) -> Parse<()> {
-        use ast::Distinct::{All, Distinct};
-        let mut modifiers = ast::SelectModifiers::default();
+    fn select_modifiers(&mut self, select: &mut Select) -> Parse<()> {
+        let mut quantifier = None;
         loop {
-            if let Some(distinct) =
-                self.choose(&[("ALL", All), ("DISTINCT", Distinct), ("DISTINCTROW", Distinct)])
-            {
-                if select.distinct.replace(distinct.clone()).is_some_and(|other| other != distinct) {
+            if let Some(is_distinct) = self.quantifier() {
+                if quantifier.replace(is_distinct) == Some(!is_distinct) {
                     return Err(SqlError::new(codes::WRONG_USAGE, "Incorrect usage of ALL and DISTINCT"));
                 }
-                continue;
-            }
-            let flags = [
-                ("HIGH_PRIORITY", &mut modifiers.high_priority),
-                ("STRAIGHT_JOIN", &mut modifiers.straight_join),
-                ("SQL_SMALL_RESULT", &mut modifiers.sql_small_result),
-                ("SQL_BIG_RESULT", &mut modifiers.sql_big_result),
-                ("SQL_BUFFER_RESULT", &mut modifiers.sql_buffer_result),
-                ("SQL_NO_CACHE", &mut modifiers.sql_no_cache),
-                ("SQL_CALC_FOUND_ROWS", &mut modifiers.sql_calc_found_rows),
-            ];
-            match flags.into_iter().find(|(word, _)| self.take(word)) {
-                Some((_, flag)) => *flag = true,
-                None => break,
+                select.is_distinct = is_distinct;
+            } else if self.take("STRAIGHT_JOIN") {
+                select.is_straight = true;
+            } else if self.take("SQL_CALC_FOUND_ROWS") {
+                select.counts_all = true;
+            } else if !self.take_any(&TUNING) {
+                return Ok(());
             }
         }
-        select.select_modifiers = modifiers.is_any_set().then_some(modifiers);
-        Ok(())
     }
 
     fn select_item(&mut self) -> Parse<SelectItem> {
-        let mut ahead = self.scanner;
+        let (start, mut ahead) = (self.start, self.scanner);
         while (ahead.is_name() || ahead.is_string()) && ahead.advanced().is(".") {
             ahead = ahead.advanced().advanced();
         }
-        if !ahead.is("*") {
-            let expr = self.expr()?;
-            return Ok(match self.column_alias()? {
-                Some(alias) => SelectItem::ExprWithAlias { expr, alias },
-                None => SelectItem::UnnamedExpr(expr),
+        if ahead.is("*") {
+            let table = if self.is("*") { None } else { Some(self.object_name()?) };
+            self.take(".");
+            return self.expect("*").map(|()| SelectItem::All {
+                table,
+                span: start..ahead.end,
+                is_keyword: false,
             });
         }
-        let table = if self.is("*") { None } else { Some(self.object_name()?) };
-        self.take(".");
-        let star = wildcard(Token::Mul, self.span());
-        self.expect("*")?;
-        Ok(match table {
-            Some(table) => {
-                SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(table), star)
-            }
-            None => SelectItem::Wildcard(star),
-        })
+        let expr = self.expr()?;
+        let text = self.since(start);
+        let mut words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+        self.parsed.selects_expiry |= words.any(|word| word.eq_ignore_ascii_case(expiry::COLUMN.as_bytes()));
+        let alias = self.column_alias()?;
+        let label =
+            if alias.is_none() { label(&expr, &String::from_utf8_lossy(text)) } else { String::new() };
+        Ok(SelectItem::Expr { expr, alias, label })
     }
 
     /// `[[AS] alias]`
-    pub(super) fn column_alias(&mut self) -> Parse<Option<Ident>> {
+    pub(super) fn column_alias(&mut self) -> Parse<Option<String>> {
         let is_bare = |parser: &Self| {
             parser.is_name()
                 && !parser.at_clause()
@@ -414,52 +318,36 @@ impl Parser<'_> {
     }
 
     /// `key, … [WITH ROLLUP]` or `ROLLUP (key, …)`
-    fn group_by(&mut self) -> Parse<ast::GroupByExpr> {
+    fn group_by(&mut self) -> Parse<(Vec<Expr>, bool)> {
         let is_call = self.is("ROLLUP (") && self.take("ROLLUP");
         self.refuse(&["CUBE (", "GROUPING SETS"], "CUBE and GROUPING SETS")?;
         let keys = if is_call { self.parenthesized_list(Self::expr)? } else { self.list(Self::expr)? };
         self.refuse(&["WITH CUBE"], "CUBE and GROUPING SETS")?;
-        let rollup = (is_call || self.take("WITH ROLLUP")).then_some(ast::GroupByWithModifier::Rollup);
-        Ok(ast::GroupByExpr::Expressions(keys, Vec::from_iter(rollup)))
+        Ok((keys, is_call || self.take("WITH ROLLUP")))
     }
 
     /// `[ORDER BY key [ASC | DESC], …]`
-    pub(super) fn order_by(&mut self) -> Parse<Vec<ast::OrderByExpr>> {
+    pub(super) fn order_by(&mut self) -> Parse<Vec<SortKey>> {
         self.list_after("ORDER BY", |parser| {
-            let expr = parser.expr()?;
-            let options = parser.direction();
-            Ok(ast::OrderByExpr { expr, options, with_fill: None })
+            let key = SortKey { expr: parser.expr()?, is_descending: parser.is_descending() };
+            parser.refuse(&["NULLS FIRST", "NULLS LAST"], "NULLS FIRST").map(|()| key)
         })
     }
 
-    /// `[ASC | DESC] [NULLS {FIRST | LAST}]`. The binder refuses the latter in ORDER BY.
-    pub(super) fn direction(&mut self) -> ast::OrderByOptions {
-        ast::OrderByOptions {
-            sort: self.choose(&[("ASC", ast::OrderBySort::Asc), ("DESC", ast::OrderBySort::Desc)]),
-            nulls_first: self.choose(&[("NULLS FIRST", true), ("NULLS LAST", false)]),
-        }
+    /// Passes `[ASC | DESC]`.
+    pub(super) fn is_descending(&mut self) -> bool {
+        !self.take("ASC") && self.take("DESC")
     }
 
-    /// `[LIMIT [offset,] count]` or `[LIMIT count OFFSET offset]`. Unlike in MySQL, the count can be ALL, and OFFSET can stand
-    /// alone or first.
-    fn limit(&mut self) -> Parse<Option<ast::LimitClause>> {
-        let offset_value = |parser: &mut Self| {
-            let value = parser.expr()?;
-            let rows = parser.choose(&[("ROW", ast::OffsetRows::Row), ("ROWS", ast::OffsetRows::Rows)]);
-            Ok(ast::Offset { value, rows: rows.unwrap_or(ast::OffsetRows::None) })
-        };
-        let mut offset = self.after("OFFSET", offset_value)?;
-        let limit = match self.after("LIMIT", Self::row_count)?.flatten() {
-            Some(first) if offset.is_none() && self.take(",") => {
-                return Ok(Some(ast::LimitClause::OffsetCommaLimit { offset: first, limit: self.expr()? }));
-            }
-            limit => limit,
-        };
-        if offset.is_none() {
-            offset = self.after("OFFSET", offset_value)?;
+    /// The count and the offset in `[LIMIT [offset,] count]` or `[LIMIT count OFFSET offset]`. Unlike in MySQL, the count can be
+    /// ALL, and OFFSET can stand alone or first.
+    fn limit(&mut self) -> Parse<(Option<Expr>, Option<Expr>)> {
+        let rows = |parser: &mut Self| parser.expr().inspect(|_| _ = parser.take_any(&["ROW", "ROWS"]));
+        match (self.after("OFFSET", rows)?, self.after("LIMIT", Self::row_count)?.flatten()) {
+            (None, Some(offset)) if self.take(",") => Ok((Some(self.expr()?), Some(offset))),
+            (None, count) => Ok((count, self.after("OFFSET", rows)?)),
+            (offset, count) => Ok((count, offset)),
         }
-        let is_present = limit.is_some() || offset.is_some();
-        Ok(is_present.then(|| ast::LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() }))
     }
 
     /// The count after LIMIT; `None` for ALL.
@@ -490,7 +378,7 @@ impl Parser<'_> {
     /// A user variable or a local one.
     pub(super) fn variable_name(&mut self) -> Parse<VariableName> {
         match self.kind {
-            Kind::UserVariable => Ok(VariableName::User(self.user_variable()?.value.split_off(1))),
+            Kind::UserVariable => self.user_variable().map(VariableName::User),
             _ => self.name_or_string().map(VariableName::Local),
         }
     }

@@ -8,8 +8,7 @@ use crate::{
 
 impl Parser<'_> {
     fn role_statement(&mut self, statement: RoleStatement) -> Parse<Syntax> {
-        self.parsed.mysql.account.statement = Some(statement);
-        self.account_statement(AccountStatement::Grant { privileges: Vec::new(), users: Vec::new() })
+        self.account_statement(AccountStatement::Role(statement))
     }
 
     pub(super) fn roles(&mut self) -> Parse<Vec<Account>> {
@@ -32,7 +31,7 @@ impl Parser<'_> {
         let if_not_exists = self.take("IF NOT EXISTS");
         let users =
             self.roles()?.into_iter().map(|role| Described { who: Who::Account(role), password: None });
-        (self.parsed.mysql.account.names_roles, self.parsed.mysql.account.is_locked) = (true, Some(true));
+        (self.account.names_roles, self.account.is_locked) = (true, Some(true));
         self.account_statement(AccountStatement::Create {
             users: users.collect(),
             options: Options::default(),
@@ -41,7 +40,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn drop_role(&mut self) -> Parse<Syntax> {
-        self.parsed.mysql.account.names_roles = true;
+        self.account.names_roles = true;
         self.drop_user()
     }
 
@@ -63,7 +62,7 @@ impl Parser<'_> {
         let roles = self.roles()?;
         self.expect("FROM")?;
         let users = self.accounts()?;
-        self.parsed.mysql.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
+        self.account.ignores_missing_user = self.take("IGNORE UNKNOWN USER");
         self.role_statement(RoleStatement::Revoke { roles, users })
     }
 

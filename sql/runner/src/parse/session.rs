@@ -1,58 +1,40 @@
 //! Statements about the session, after their first words: SET, transactions, table locks, USE and KILL.
 
-use sqlparser::ast::{
-    self, ContextModifier, Ident, Set, Statement, TransactionAccessMode, TransactionIsolationLevel,
-    TransactionMode,
-};
 use twofold_expr::error::SqlError;
 
-use super::{CharsetSetting, Parse, Parser, Syntax, lexer::Kind, statement::tree};
+use super::{
+    Parse, Parser, Syntax,
+    ast::{Completion, Expr, Isolation, Literal, Setting, Transaction},
+    lexer::Kind,
+};
 
 /// The variable that RESET PERSIST without a name resets. No statement can name it without quotes.
 pub(crate) const ALL_VARIABLES: &str = "all variables";
 
-/// Global values always persist.
-const SCOPES: [(&str, ContextModifier); 4] = [
-    ("GLOBAL", ContextModifier::Global),
-    ("PERSIST", ContextModifier::Global),
-    ("SESSION", ContextModifier::Session),
-    ("LOCAL", ContextModifier::Local),
-];
+/// Whether each scope is global. Global values always persist.
+const SCOPES: [(&str, bool); 4] = [("GLOBAL", true), ("PERSIST", true), ("SESSION", false), ("LOCAL", false)];
 
-const ISOLATION_LEVELS: [(&str, TransactionIsolationLevel); 5] = [
-    ("READ UNCOMMITTED", TransactionIsolationLevel::ReadUncommitted),
-    ("READ COMMITTED", TransactionIsolationLevel::ReadCommitted),
-    ("REPEATABLE READ", TransactionIsolationLevel::RepeatableRead),
-    ("SERIALIZABLE", TransactionIsolationLevel::Serializable),
-    ("SNAPSHOT", TransactionIsolationLevel::Snapshot),
+const ISOLATION_LEVELS: [(&str, Isolation); 4] = [
+    ("READ UNCOMMITTED", Isolation::ReadUncommitted),
+    ("READ COMMITTED", Isolation::ReadCommitted),
+    ("REPEATABLE READ", Isolation::RepeatableRead),
+    ("SERIALIZABLE", Isolation::Serializable),
 ];
 
 /// What can follow BEGIN, COMMIT and ROLLBACK without a meaning. MySQL has only WORK.
-const NOISE: [(&str, ast::BeginTransactionKind); 3] = [
-    ("WORK", ast::BeginTransactionKind::Work),
-    ("TRANSACTION", ast::BeginTransactionKind::Transaction),
-    ("TRAN", ast::BeginTransactionKind::Tran),
-];
+const NOISE: [&str; 3] = ["WORK", "TRANSACTION", "TRAN"];
 
-/// SET GLOBAL of variables to words.
-fn set_global(words: impl Iterator<Item = (String, Ident)>) -> Syntax {
-    let assignment = |(name, word)| ast::SetAssignment {
-        scope: Some(ContextModifier::Global),
-        name: Ident::new(name).into(),
-        value: ast::Expr::Identifier(word),
-    };
-    tree(Statement::Set(Set::MultipleAssignments { assignments: words.map(assignment).collect() }))
+/// The characteristics of a transaction.
+#[derive(Default)]
+struct Modes {
+    isolation: Option<Isolation>,
+    read_only: Option<bool>,
+    snapshot: bool,
 }
 
-/// The variable that holds a characteristic of transactions, and its value.
-fn variable_of(mode: TransactionMode) -> (String, Ident) {
-    let (name, value) = match mode {
-        TransactionMode::IsolationLevel(level) => ("transaction_isolation", level.to_string()),
-        TransactionMode::AccessMode(access) => {
-            ("transaction_read_only", (access == TransactionAccessMode::ReadOnly).to_string())
-        }
-    };
-    (name.to_owned(), Ident::new(value))
+fn global(name: &str, value: Option<&str>) -> Setting {
+    let value = value.map(|text| Expr::Literal(Literal::Text(text.to_owned())));
+    Setting::System { name: name.to_lowercase(), is_global: true, value }
 }
 
 impl Parser<'_> {
@@ -65,46 +47,48 @@ impl Parser<'_> {
                 None => {}
             }
         }
-        let mut scope = self.scope()?;
+        let (mut scope, mut is_global, mut settings) = (self.scope()?, false, Vec::new());
         if !self.at_assigned_name() {
             if let Some(words) = self.take_one(&["TRANSACTION", "CHARACTERISTICS AS TRANSACTION"]) {
-                let (modes, session) = (self.transaction_modes()?, scope.is_some() || words != "TRANSACTION");
-                if scope == Some(ContextModifier::Global) {
-                    return Ok(set_global(modes.into_iter().map(variable_of)));
-                }
-                return Ok(tree(Statement::Set(Set::SetTransaction { modes, snapshot: None, session })));
+                return self.set_transaction(scope.or((words != "TRANSACTION").then_some(false)));
             }
             if self.take_any(&["TIME ZONE", "TIMEZONE"]) {
-                let local = scope == Some(ContextModifier::Local);
-                return Ok(tree(Statement::Set(Set::SetTimeZone { local, value: self.expr()? })));
+                return Ok(Syntax::Set(vec![self.system_setting("time_zone", scope == Some(true))?]));
             }
         }
-        let mut assignments = Vec::new();
         loop {
-            match if scope.is_none() { self.charset_setting()? } else { None } {
-                Some(setting) => {
-                    let charsets = &mut self.parsed.mysql.charsets;
-                    charsets.push((assignments.len() + charsets.len(), setting));
-                }
-                None => assignments.push(self.set_assignment(scope)?),
-            }
+            // A scope also applies to the later items that have none.
+            is_global = scope.unwrap_or(is_global);
+            settings.push(match if scope.is_none() { self.charset_setting()? } else { None } {
+                Some(setting) => setting,
+                None => self.set_assignment(is_global)?,
+            });
             if !self.take(",") {
-                break;
+                return Ok(Syntax::Set(settings));
             }
             scope = self.scope()?;
         }
-        Ok(tree(Statement::Set(match <[_; 1]>::try_from(assignments) {
-            Ok([ast::SetAssignment { scope, name, value }]) => {
-                Set::SingleAssignment { scope, hivevar: false, variable: name, values: vec![value] }
-            }
-            Err(assignments) => Set::MultipleAssignments { assignments },
-        })))
+    }
+
+    /// The rest of SET TRANSACTION, with whether its scope is global.
+    fn set_transaction(&mut self, scope: Option<bool>) -> Parse<Syntax> {
+        let Modes { isolation, read_only, .. } = self.transaction_modes(false)?;
+        if scope != Some(true) {
+            return Ok(Syntax::Set(vec![Setting::Transaction {
+                isolation,
+                read_only,
+                session: scope.is_some(),
+            }]));
+        }
+        let level = isolation.map(|level| global("transaction_isolation", Some(level.name())));
+        let access = read_only.map(|is_on| global("transaction_read_only", Some(&is_on.to_string())));
+        Ok(Syntax::Set(level.into_iter().chain(access).collect()))
     }
 
     pub(super) fn reset_persist(&mut self) -> Parse<Syntax> {
         let has_name = self.take("IF EXISTS") || self.kind != Kind::End;
-        let name = if has_name { self.ident()?.value } else { ALL_VARIABLES.to_owned() };
-        Ok(set_global([(name, Ident::new("DEFAULT"))].into_iter()))
+        let name = if has_name { &self.name_or_string()? } else { ALL_VARIABLES };
+        Ok(Syntax::Set(vec![global(name, None)]))
     }
 
     /// Whether the current word is a variable that gets a value, although it may look like a keyword.
@@ -112,7 +96,8 @@ impl Parser<'_> {
         self.advanced().is_any(&["=", ":=", "."])
     }
 
-    fn scope(&mut self) -> Parse<Option<ContextModifier>> {
+    /// Whether the scope that comes next is global.
+    fn scope(&mut self) -> Parse<Option<bool>> {
         if self.at_assigned_name() {
             return Ok(None);
         }
@@ -121,7 +106,7 @@ impl Parser<'_> {
     }
 
     /// `NAMES charset [COLLATE collation]` or `CHARACTER SET charset`, if one comes next.
-    fn charset_setting(&mut self) -> Parse<Option<CharsetSetting>> {
+    fn charset_setting(&mut self) -> Parse<Option<Setting>> {
         let charset = |parser: &mut Self| match parser.take("DEFAULT") {
             true => Ok("utf8mb4".to_owned()),
             false => parser.name_or_string(),
@@ -131,154 +116,141 @@ impl Parser<'_> {
         } else if self.take("NAMES") {
             let (charset, collation) =
                 (charset(self)?, self.after("COLLATE", |parser| parser.name_or_string())?);
-            Ok(Some(CharsetSetting::Names(
-                charset,
-                collation.filter(|name| !name.eq_ignore_ascii_case("default")),
-            )))
+            Ok(Some(Setting::Names(charset, collation.filter(|name| !name.eq_ignore_ascii_case("default")))))
         } else {
-            self.take_charset().then(|| charset(self).map(CharsetSetting::CharacterSet)).transpose()
+            self.take_charset().then(|| charset(self).map(Setting::CharacterSet)).transpose()
         }
     }
 
-    fn set_assignment(&mut self, scope: Option<ContextModifier>) -> Parse<ast::SetAssignment> {
-        let name = match self.kind {
-            Kind::UserVariable => self.user_variable()?.into(),
-            Kind::SystemVariable => {
-                let mut parts = vec![Ident::with_span(self.span(), format!("@@{}", self.take_value()))];
-                while self.take(".") {
-                    parts.push(self.ident()?);
-                }
-                parts.into()
-            }
-            _ => self.object_name()?,
-        };
+    /// `variable = value`
+    fn set_assignment(&mut self, is_global: bool) -> Parse<Setting> {
+        let kind = self.kind;
+        let mut parts = vec![match kind {
+            Kind::UserVariable => self.user_variable()?,
+            Kind::SystemVariable => self.take_value(),
+            _ => self.name_or_string()?,
+        }];
+        while kind != Kind::UserVariable && self.take(".") {
+            parts.push(self.name_or_string()?);
+        }
         if !self.take_any(&[":=", "TO"]) {
             self.expect("=")?;
         }
-        Ok(ast::SetAssignment { scope, name, value: self.expr()? })
+        let scope = |word: &str| SCOPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(word));
+        match (kind, &parts[..]) {
+            (Kind::UserVariable, [name]) => Ok(Setting::User(name.to_lowercase(), self.expr()?)),
+            (_, [name]) => self.system_setting(name, is_global && kind != Kind::SystemVariable),
+            (Kind::SystemVariable, [word, name]) if let Some((_, is_global)) = scope(word) => {
+                self.system_setting(name, *is_global)
+            }
+            (Kind::SystemVariable, [word, _]) if word.eq_ignore_ascii_case("PERSIST_ONLY") => {
+                Err(SqlError::not_supported("SET PERSIST_ONLY"))
+            }
+            _ => Err(SqlError::not_supported("this form of SET")),
+        }
     }
 
-    /// The tree has WITH CONSISTENT SNAPSHOT as the isolation level SNAPSHOT. The binder checks which statement takes which mode.
-    fn transaction_modes(&mut self) -> Parse<Vec<TransactionMode>> {
-        let (mut modes, mut is_required) = (Vec::new(), false);
+    /// The value of a system variable.
+    fn system_setting(&mut self, name: &str, is_global: bool) -> Parse<Setting> {
+        let value = Some(self.expr()?).filter(|value| !value.is_default());
+        Ok(Setting::System { name: name.to_lowercase(), is_global, value })
+    }
+
+    fn transaction_modes(&mut self, begins: bool) -> Parse<Modes> {
+        let (mut modes, mut is_required) = (Modes::default(), false);
         loop {
-            modes.push(
-                match self.take_one(&[
-                    "ISOLATION LEVEL",
-                    "WITH CONSISTENT SNAPSHOT",
-                    "READ ONLY",
-                    "READ WRITE",
-                ]) {
-                    Some("ISOLATION LEVEL") => {
-                        TransactionMode::IsolationLevel(self.expect_choice(&ISOLATION_LEVELS)?)
-                    }
-                    Some("READ ONLY") => TransactionMode::AccessMode(TransactionAccessMode::ReadOnly),
-                    Some("READ WRITE") => TransactionMode::AccessMode(TransactionAccessMode::ReadWrite),
-                    Some(_) => TransactionMode::IsolationLevel(TransactionIsolationLevel::Snapshot),
-                    None if is_required => return Err(self.wanted("a characteristic of a transaction")),
-                    None => return Ok(modes),
-                },
-            );
+            if self.take("ISOLATION LEVEL") {
+                modes.isolation = Some(self.expect_choice(&ISOLATION_LEVELS)?);
+            } else if let Some(read_only) = self.choose(&[("READ ONLY", true), ("READ WRITE", false)]) {
+                modes.read_only = Some(read_only);
+            } else if begins && self.take("WITH CONSISTENT SNAPSHOT") {
+                modes.snapshot = true;
+            } else if is_required {
+                return Err(self.wanted("a characteristic of a transaction"));
+            } else {
+                return Ok(modes);
+            }
             is_required = self.take(",");
         }
     }
 
     /// The rest of BEGIN, or else of START TRANSACTION.
     pub(super) fn begin(&mut self, begin: bool) -> Parse<Syntax> {
-        let transaction =
-            if begin { self.choose(&NOISE) } else { Some(ast::BeginTransactionKind::Transaction) };
-        Ok(tree(Statement::StartTransaction {
-            modes: self.transaction_modes()?,
-            begin,
-            transaction,
-            modifier: None,
-            statements: Vec::new(),
-            exception: None,
-            has_end_keyword: false,
-        }))
+        if begin {
+            self.take_any(&NOISE);
+        }
+        match self.transaction_modes(true)? {
+            Modes { isolation: Some(_), .. } => {
+                Err(SqlError::not_supported("an isolation level in START TRANSACTION"))
+            }
+            Modes { read_only, snapshot, .. } => {
+                Ok(Syntax::Transaction(Transaction::Begin { read_only, snapshot }))
+            }
+        }
     }
 
     pub(super) fn commit(&mut self) -> Parse<Syntax> {
-        Ok(tree(Statement::Commit { chain: self.completion()?, end: false, modifier: None }))
+        Ok(Syntax::Transaction(Transaction::Commit(self.completion())))
     }
 
     pub(super) fn rollback(&mut self) -> Parse<Syntax> {
-        let chain = self.completion()?;
-        let mut savepoint = None;
-        if !chain && !self.parsed.mysql.releases && self.take("TO") {
-            if !self.advanced().is_at_end() {
-                self.take("SAVEPOINT");
-            }
-            savepoint = Some(self.ident()?);
+        let completion = self.completion();
+        if completion != Completion::Plain || !self.take("TO") {
+            return Ok(Syntax::Transaction(Transaction::Rollback(completion)));
         }
-        Ok(tree(Statement::Rollback { chain, savepoint }))
+        if !self.advanced().is_at_end() {
+            self.take("SAVEPOINT");
+        }
+        Ok(Syntax::Transaction(Transaction::RollbackTo(self.name_or_string()?)))
     }
 
-    /// `[WORK] [AND [NO] CHAIN] [[NO] RELEASE]`. Returns whether another transaction begins.
-    fn completion(&mut self) -> Parse<bool> {
-        self.choose(&NOISE);
-        let chain = self.take_one(&["AND CHAIN", "AND NO CHAIN"]) == Some("AND CHAIN");
-        self.parsed.mysql.releases = !self.take("NO RELEASE") && !chain && self.take("RELEASE");
-        Ok(chain)
+    /// `[WORK] [AND [NO] CHAIN] [[NO] RELEASE]`
+    fn completion(&mut self) -> Completion {
+        self.take_any(&NOISE);
+        let chains = self.take_one(&["AND CHAIN", "AND NO CHAIN"]) == Some("AND CHAIN");
+        match !self.take("NO RELEASE") && !chains && self.take("RELEASE") {
+            true => Completion::Release,
+            false if chains => Completion::Chain,
+            false => Completion::Plain,
+        }
     }
 
     pub(super) fn savepoint(&mut self) -> Parse<Syntax> {
-        Ok(tree(Statement::Savepoint { name: self.ident()? }))
+        Ok(Syntax::Transaction(Transaction::Savepoint(self.name_or_string()?)))
     }
 
     pub(super) fn release_savepoint(&mut self) -> Parse<Syntax> {
         self.take("SAVEPOINT");
-        Ok(tree(Statement::ReleaseSavepoint { name: self.ident()? }))
+        Ok(Syntax::Transaction(Transaction::Release(self.name_or_string()?)))
     }
 
     /// `TABLES table [[AS] alias] {READ [LOCAL] | WRITE}, …`
     pub(super) fn lock_tables(&mut self) -> Parse<Syntax> {
-        use ast::LockTableType::{Read, Write};
-        const LOCKS: [(&str, ast::LockTableType); 4] = [
-            ("READ LOCAL", Read { local: true }),
-            ("READ", Read { local: false }),
-            ("WRITE", Write { low_priority: false }),
-            ("LOW_PRIORITY WRITE", Write { low_priority: true }),
-        ];
+        const LOCKS: [(&str, bool); 4] =
+            [("READ LOCAL", false), ("READ", false), ("WRITE", true), ("LOW_PRIORITY WRITE", true)];
         self.expect_one(&["TABLES", "TABLE"])?;
         let tables = self.list(|parser| {
-            let first = parser.ident()?;
-            let (database, table) = match parser.after(".", Self::ident)? {
-                Some(table) => (Some(first), table),
-                None => (None, first),
-            };
-            parser.parsed.mysql.locked_databases.push(database);
-            let has_alias = parser.take("AS") || !LOCKS.iter().any(|(words, _)| parser.is(words));
-            let alias = has_alias.then(|| parser.ident()).transpose()?;
-            Ok(ast::LockTable { table, alias, lock_type: parser.expect_choice(&LOCKS)? })
+            let table = parser.object_name()?;
+            if parser.take("AS") || !LOCKS.iter().any(|(words, _)| parser.is(words)) {
+                parser.name_or_string()?;
+            }
+            Ok((table, parser.expect_choice(&LOCKS)?))
         })?;
-        Ok(tree(Statement::LockTables { tables }))
+        Ok(Syntax::Transaction(Transaction::LockTables(tables)))
     }
 
     pub(super) fn unlock_tables(&mut self) -> Parse<Syntax> {
-        self.expect_one(&["TABLES", "TABLE"]).map(|_| tree(Statement::UnlockTables))
-    }
-
-    pub(super) fn use_database(&mut self) -> Parse<Syntax> {
-        Ok(tree(Statement::Use(ast::Use::Object(self.ident()?.into()))))
+        self.expect_one(&["TABLES", "TABLE"]).map(|_| Syntax::Transaction(Transaction::UnlockTables))
     }
 
     /// `[CONNECTION | QUERY] id`
     pub(super) fn kill(&mut self) -> Parse<Syntax> {
-        let modifier =
-            self.choose(&[("CONNECTION", ast::KillType::Connection), ("QUERY", ast::KillType::Query)]);
-        let id = match self.expr()? {
-            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. })
-                if let Ok(id) = digits.parse() =>
-            {
-                id
+        let is_query = self.take_one(&["CONNECTION", "QUERY"]) == Some("QUERY");
+        match self.boxed_expr()? {
+            connection if matches!(*connection, Expr::Subquery(_)) => {
+                Err(SqlError::not_supported("a subquery in KILL"))
             }
-            ast::Expr::Subquery(_) => return Err(SqlError::not_supported("a subquery in KILL")),
-            computed => {
-                self.parsed.mysql.killed = Some(Box::new(computed));
-                0
-            }
-        };
-        Ok(tree(Statement::Kill { modifier, id }))
+            connection => Ok(Syntax::Kill { connection, is_query }),
+        }
     }
 }

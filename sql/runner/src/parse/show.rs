@@ -1,9 +1,12 @@
 //! SHOW, DESCRIBE, CHECK TABLE, CHECKSUM TABLE and REPAIR TABLE, after their first word.
 
-use sqlparser::ast::{Expr, ObjectName, ShowCreateObject, Statement};
 use twofold_expr::error::SqlError;
 
-use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax, statement::tree};
+use super::{
+    Parse, Parser, Syntax,
+    ast::{Expr, Name},
+    program::ProgramSyntax,
+};
 
 /// What a statement lists.
 #[derive(Clone, PartialEq, Debug)]
@@ -20,19 +23,35 @@ pub enum Subject {
     /// SHOW COLUMNS and DESCRIBE.
     Columns {
         /// The table or view.
-        table: ObjectName,
+        table: Name,
         /// FULL.
         full: bool,
     },
     /// SHOW INDEX.
-    Index(ObjectName),
+    Index(Name),
     /// SHOW VARIABLES.
     Variables {
         /// GLOBAL.
         global: bool,
     },
     /// SHOW STATUS.
-    Status,
+    Status {
+        /// GLOBAL.
+        global: bool,
+    },
+    /// SHOW PROCESSLIST.
+    Processes {
+        /// FULL.
+        full: bool,
+    },
+    /// SHOW BINARY LOG STATUS.
+    LogStatus,
+    /// SHOW BINARY LOGS.
+    LogFiles,
+    /// SHOW CREATE TABLE, which also shows views.
+    CreateTable(Name),
+    /// SHOW CREATE VIEW.
+    CreateView(Name),
     /// SHOW WARNINGS and SHOW ERRORS.
     Diagnostics {
         /// ERRORS.
@@ -45,7 +64,7 @@ pub enum Subject {
         /// `check` or `repair`.
         operation: &'static str,
         /// The tables.
-        tables: Vec<ObjectName>,
+        tables: Vec<Name>,
     },
     /// SHOW CREATE DATABASE.
     CreateDatabase {
@@ -71,6 +90,10 @@ fn unfiltered(subject: Subject) -> Syntax {
     Syntax::Listing(Box::new(Listing { subject, like: None, condition: None }))
 }
 
+pub(super) fn maintenance(operation: &'static str, tables: Vec<Name>) -> Syntax {
+    unfiltered(Subject::Maintenance { operation, tables })
+}
+
 impl Parser<'_> {
     pub(super) fn show(&mut self) -> Parse<Syntax> {
         if self.take("CREATE") {
@@ -84,15 +107,15 @@ impl Parser<'_> {
             return Ok(unfiltered(Subject::Diagnostics { errors_only, range }));
         }
         if self.take_any(&["BINARY LOG STATUS", "MASTER STATUS"]) {
-            return Ok(self.command(Command::ShowLogStatus));
+            return Ok(unfiltered(Subject::LogStatus));
         }
         if self.take_any(&["BINARY LOGS", "MASTER LOGS"]) {
-            return Ok(self.command(Command::ShowLogFiles));
+            return Ok(unfiltered(Subject::LogFiles));
         }
         self.refuse(&["EXTENDED"], "SHOW EXTENDED")?;
         let full = self.take("FULL");
         if self.take("PROCESSLIST") {
-            return Ok(tree(Statement::ShowProcessList { full }));
+            return Ok(unfiltered(Subject::Processes { full }));
         }
         if let Some(query) = self.show_as_query()? {
             return Ok(query);
@@ -118,10 +141,7 @@ impl Parser<'_> {
         } else {
             let global = self.take_one(&["GLOBAL", "SESSION", "LOCAL"]) == Some("GLOBAL");
             match self.take_one(&["VARIABLES", "STATUS"]) {
-                Some("STATUS") => {
-                    self.parsed.mysql.shows_global = global;
-                    Subject::Status
-                }
+                Some("STATUS") => Subject::Status { global },
                 Some(_) => Subject::Variables { global },
                 None if self.is_name() => {
                     let words = self.tokens().take(4).take_while(|token| token.is_name());
@@ -138,8 +158,7 @@ impl Parser<'_> {
             return self.show_create_user();
         }
         if self.take("EVENT") {
-            let name = self.program_name()?;
-            return Ok(self.command(Command::ShowCreateEvent(name)));
+            return self.program_name().map(Syntax::ShowCreateEvent);
         }
         if let Some(kind) = self.program_kind() {
             return Ok(ProgramSyntax::ShowCreate(kind, self.program_name()?).into_syntax());
@@ -148,9 +167,12 @@ impl Parser<'_> {
             let if_not_exists = self.take("IF NOT EXISTS");
             return Ok(unfiltered(Subject::CreateDatabase { name: self.name_or_string()?, if_not_exists }));
         }
-        let obj_type =
-            self.expect_choice(&[("TABLE", ShowCreateObject::Table), ("VIEW", ShowCreateObject::View)])?;
-        Ok(tree(Statement::ShowCreate { obj_type, obj_name: self.object_name()? }))
+        let subject = if self.expect_one(&["TABLE", "VIEW"])? == "VIEW" {
+            Subject::CreateView
+        } else {
+            Subject::CreateTable
+        };
+        Ok(unfiltered(subject(self.object_name()?)))
     }
 
     /// `[offset,] count` or `count OFFSET offset`
@@ -176,11 +198,11 @@ impl Parser<'_> {
     }
 
     /// `FROM table [FROM database]`
-    fn shown_table(&mut self) -> Parse<ObjectName> {
+    fn shown_table(&mut self) -> Parse<Name> {
         self.expect_one(&["FROM", "IN"])?;
         let mut name = self.object_name()?;
         if self.take_any(&["FROM", "IN"]) {
-            name.0.splice(..name.0.len() - 1, ObjectName::from(self.ident()?).0);
+            name.0.splice(..name.0.len() - 1, [self.ident()?]);
         }
         Ok(name)
     }
@@ -202,7 +224,7 @@ impl Parser<'_> {
     pub(super) fn checksum_tables(&mut self) -> Parse<Syntax> {
         let tables = self.table_list()?;
         let is_quick = self.take_one(&["QUICK", "EXTENDED"]) == Some("QUICK");
-        Ok(self.command(Command::Checksum { tables, is_quick }))
+        Ok(Syntax::Checksum(tables, is_quick))
     }
 
     pub(super) fn repair_tables(&mut self) -> Parse<Syntax> {
@@ -213,6 +235,6 @@ impl Parser<'_> {
     fn maintenance(&mut self, operation: &'static str, options: &[&str]) -> Parse<Syntax> {
         let tables = self.table_list()?;
         while self.take_any(options) {}
-        Ok(unfiltered(Subject::Maintenance { operation, tables }))
+        Ok(maintenance(operation, tables))
     }
 }

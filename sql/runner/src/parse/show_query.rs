@@ -1,9 +1,13 @@
 //! SHOW of what `information_schema` has, too: written as a query of it.
 
-use sqlparser::ast::{Expr, Ident, SetExpr, Statement};
 use twofold_expr::error::{SqlError, codes};
 
-use super::{Parse, Parser, Syntax, grant::privileges_query, parse, show_replication, syntax_error};
+use super::{
+    Parse, Parser, Syntax,
+    ast::{Body, Expr, Name},
+    grant::privileges_query,
+    parse, show_replication, syntax_error,
+};
 
 /// The text of SHOW ENGINE INNODB STATUS.
 const ENGINE_STATUS: &str =
@@ -188,12 +192,11 @@ impl Parser<'_> {
         };
         let rows = format!("SELECT {columns} FROM information_schema.{view} WHERE {filter} AND {database}");
         let mut statement = parse(&format!("SELECT * FROM ({rows}) AS shown"))?.statement;
-        if let Syntax::Tree(tree) = &mut statement
-            && let Statement::Query(query) = &mut **tree
-            && let SetExpr::Select(select) = &mut *query.body
+        if let Syntax::Query(query) = &mut statement
+            && let Body::Select(select) = &mut query.body
         {
-            select.selection = match self.is("LIKE") {
-                true => Some(self.expr_after(Expr::Identifier(Ident::new(*like)))?),
+            select.filter = match self.is("LIKE") {
+                true => Some(self.expr_after(Expr::Name(Name::new(*like)))?),
                 false => self.after("WHERE", Self::expr)?,
             };
             return self.query_clauses(query).map(|()| statement);

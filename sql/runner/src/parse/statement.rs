@@ -1,9 +1,8 @@
 //! Chooses the rule for a statement by its first words.
 
-use sqlparser::ast::{self, Statement};
 use twofold_expr::error::{SqlError, codes};
 
-use super::{Parse, Parser, Syntax, command::Command, program::ProgramSyntax};
+use super::{ExplainFormat, Parse, Parser, Syntax, ast::KeyKind, program::ProgramSyntax};
 
 /// The first words of MySQL's statements that Twofold does not have.
 const REFUSED: [&str; 22] = [
@@ -60,18 +59,18 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("CHECKSUM", |parser| parser.checksum_tables()),
     ("COMMIT", |parser| parser.commit()),
     ("CREATE DATABASE", |parser| parser.create_database()),
-    ("CREATE INDEX", |parser| parser.create_index(false)),
+    ("CREATE INDEX", |parser| parser.create_index(KeyKind::Plain)),
     ("CREATE ROLE", |parser| parser.create_role()),
     ("CREATE SCHEMA", |parser| parser.create_database()),
     ("CREATE TABLE", |parser| parser.create_table(false)),
     ("CREATE TEMP TABLE", |parser| parser.create_table(true)),
     ("CREATE TEMPORARY TABLE", |parser| parser.create_table(true)),
-    ("CREATE UNIQUE INDEX", |parser| parser.create_index(true)),
+    ("CREATE UNIQUE INDEX", |parser| parser.create_index(KeyKind::Unique)),
     ("CREATE USER", |parser| parser.create_user()),
     ("CREATE", |parser| parser.create_other()),
     ("DEALLOCATE", |_| Err(not_preparable())),
-    ("DESC", |parser| parser.explain(ast::DescribeAlias::Desc)),
-    ("DESCRIBE", |parser| parser.explain(ast::DescribeAlias::Describe)),
+    ("DESC", |parser| parser.explain()),
+    ("DESCRIBE", |parser| parser.explain()),
     ("DO", |parser| parser.do_expressions()),
     ("DROP INDEX", |parser| parser.drop_index()),
     ("DROP PREPARE", |_| Err(not_preparable())),
@@ -79,7 +78,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("DROP USER", |parser| parser.drop_user()),
     ("DROP", |parser| parser.drop_other()),
     ("EXECUTE", |_| Err(not_preparable())),
-    ("EXPLAIN", |parser| parser.explain(ast::DescribeAlias::Explain)),
+    ("EXPLAIN", |parser| parser.explain()),
     ("FLUSH", |parser| parser.flush()),
     ("GET", |parser| parser.get_diagnostics()),
     ("GRANT", |parser| parser.grant()),
@@ -104,7 +103,7 @@ const STATEMENTS: &[(&str, Rule)] = &[
     ("START TRANSACTION", |parser| parser.begin(false)),
     ("TRUNCATE", |parser| parser.truncate()),
     ("UNLOCK", |parser| parser.unlock_tables()),
-    ("USE", |parser| parser.use_database()),
+    ("USE", |parser| parser.name_or_string().map(Syntax::Use)),
 ];
 
 fn not_preparable() -> SqlError {
@@ -114,14 +113,10 @@ fn not_preparable() -> SqlError {
     )
 }
 
-pub(super) fn tree(statement: Statement) -> Syntax {
-    Syntax::Tree(Box::new(statement))
-}
-
 impl Parser<'_> {
     pub(super) fn statement(&mut self) -> Parse<Syntax> {
         if self.starts_data_statement() {
-            return self.data_statement().map(tree);
+            return self.data_statement();
         }
         self.refuse_named("", &REFUSED)?;
         match self.choose(STATEMENTS) {
@@ -135,52 +130,37 @@ impl Parser<'_> {
     }
 
     /// A query or a write.
-    fn data_statement(&mut self) -> Parse<Statement> {
+    fn data_statement(&mut self) -> Parse<Syntax> {
         if let Some(verb) = self.take_one(&["INSERT", "REPLACE"]) {
             return self.insert(verb == "REPLACE");
         }
         let with = self.with()?;
-        let (write, body): (_, fn(_) -> _) = match self.take_one(&["UPDATE", "DELETE"]) {
-            Some("UPDATE") => (self.update()?, ast::SetExpr::Update),
-            Some(_) => (self.delete()?, ast::SetExpr::Delete),
-            None => return self.outermost_query(with).map(Statement::Query),
-        };
-        Ok(match with {
-            Some(_) => Statement::Query(super::query::query_of(with, body(write))),
-            None => write,
-        })
+        match self.take_one(&["UPDATE", "DELETE"]) {
+            Some("UPDATE") => self.update(with),
+            Some(_) => self.delete(with),
+            None => self.outermost_query(with),
+        }
     }
 
     /// EXPLAIN of a statement, or DESCRIBE of a table.
-    fn explain(&mut self, describe_alias: ast::DescribeAlias) -> Parse<Syntax> {
-        let analyze = self.take("ANALYZE");
+    fn explain(&mut self) -> Parse<Syntax> {
+        let analyzes = self.take("ANALYZE");
         let format =
             self.after("FORMAT =", |parser| match parser.name_or_string()?.to_uppercase().as_str() {
-                "TRADITIONAL" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TRADITIONAL)),
-                "JSON" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::JSON)),
-                "TREE" => Ok(ast::AnalyzeFormatKind::Assignment(ast::AnalyzeFormat::TREE)),
+                "TRADITIONAL" => Ok(ExplainFormat::Traditional),
+                "JSON" => Ok(ExplainFormat::Json),
+                "TREE" => Ok(ExplainFormat::Tree),
                 other => Err(SqlError::not_supported(format_args!("EXPLAIN FORMAT={other}"))),
             })?;
         self.refuse_named("EXPLAIN ", &["INTO", "FOR CONNECTION", "FOR DATABASE", "FOR SCHEMA"])?;
-        if !analyze && format.is_none() && (!self.starts_data_statement() || self.advanced().is_at_end()) {
+        if !analyzes && format.is_none() && (!self.starts_data_statement() || self.advanced().is_at_end()) {
             return self.describe();
         }
         let statement = Box::new(self.data_statement()?);
         if !self.parsed.into.is_empty() {
             return Err(SqlError::not_supported("EXPLAIN of SELECT INTO"));
         }
-        self.parsed.items.clear();
-        let (verbose, query_plan, estimate, options) = (false, false, false, None);
-        Ok(tree(Statement::Explain {
-            describe_alias,
-            analyze,
-            verbose,
-            query_plan,
-            estimate,
-            statement,
-            format,
-            options,
-        }))
+        Ok(Syntax::Explain { statement, analyzes, format })
     }
 
     /// As in MySQL, the expressions of DO may have aliases.
@@ -199,7 +179,7 @@ impl Parser<'_> {
             && let Some(method) = self.search_kind()
         {
             self.expect("INDEX")?;
-            return self.create_any_index(false, Some(method));
+            return self.create_index(KeyKind::Search(method));
         }
         self.create_view()
     }
@@ -216,7 +196,7 @@ impl Parser<'_> {
         self.refuse_named("DROP ", &REFUSED_OBJECTS)?;
         if self.take("EVENT") {
             let (if_exists, name) = (self.take("IF EXISTS"), self.program_name()?);
-            return Ok(self.command(Command::DropEvent { name, if_exists }));
+            return Ok(Syntax::DropEvent(name, if_exists));
         }
         let Some(kind) = self.program_kind() else { return self.drop_objects() };
         let if_exists = self.take("IF EXISTS");

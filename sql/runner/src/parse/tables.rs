@@ -1,25 +1,25 @@
 //! Table references: joins, derived tables, index hints and JSON_TABLE.
 
-use sqlparser::ast::{
-    self, Ident, Join, JoinConstraint, JoinOperator, JsonTableColumn, JsonTableColumnErrorHandling,
-    ObjectName, TableAlias, TableFactor, TableIndexHintForClause, TableIndexHintType, TableIndexType,
-    TableWithJoins,
-};
 use twofold_expr::error::SqlError;
 
-use super::{Parse, Parser, Scanner, lexer::Kind};
+use super::{
+    Parse, Parser, Scanner,
+    ast::{
+        Alias, HintKind, IndexHint, Join, JoinCondition, JoinKind, JsonColumn, JsonRows, JsonTable,
+        JsonValueColumn, Literal, NamedTable, Table, Tables,
+    },
+    lexer::Kind,
+};
 
-type Operator = fn(JoinConstraint) -> JoinOperator;
-
-const JOINS: [(&str, Operator); 8] = [
-    ("JOIN", JoinOperator::Join),
-    ("INNER JOIN", JoinOperator::Inner),
-    ("CROSS JOIN", JoinOperator::CrossJoin),
-    ("STRAIGHT_JOIN", JoinOperator::StraightJoin),
-    ("LEFT JOIN", JoinOperator::Left),
-    ("LEFT OUTER JOIN", JoinOperator::LeftOuter),
-    ("RIGHT JOIN", JoinOperator::Right),
-    ("RIGHT OUTER JOIN", JoinOperator::RightOuter),
+const JOINS: [(&str, JoinKind); 8] = [
+    ("JOIN", JoinKind::Inner),
+    ("INNER JOIN", JoinKind::Inner),
+    ("CROSS JOIN", JoinKind::Inner),
+    ("STRAIGHT_JOIN", JoinKind::Straight),
+    ("LEFT JOIN", JoinKind::Left),
+    ("LEFT OUTER JOIN", JoinKind::Left),
+    ("RIGHT JOIN", JoinKind::Right),
+    ("RIGHT OUTER JOIN", JoinKind::Right),
 ];
 
 /// MySQL would read FULL as an alias, and silently make an inner join.
@@ -46,133 +46,99 @@ const NO_ALIASES: [&str; 15] = [
     "WINDOW",
 ];
 
-pub(super) fn plain_table(
-    name: ObjectName,
-    alias: Option<TableAlias>,
-    index_hints: Vec<ast::TableIndexHints>,
-) -> TableFactor {
-    TableFactor::Table {
-        name,
-        alias,
-        args: None,
-        with_hints: Vec::new(),
-        version: None,
-        with_ordinality: false,
-        partitions: Vec::new(),
-        json_path: None,
-        sample: None,
-        index_hints,
-    }
-}
-
 /// Joined tables as one operand of a join.
-fn operand(relation: TableFactor, joins: Vec<Join>) -> TableFactor {
-    if joins.is_empty() {
-        return relation;
-    }
-    TableFactor::NestedJoin { table_with_joins: Box::new(TableWithJoins { relation, joins }), alias: None }
+fn operand(tables: Tables) -> Table {
+    if tables.joins.is_empty() { tables.first } else { Table::Joined(Box::new(tables)) }
 }
 
 impl Parser<'_> {
-    /// `tables, …` where the tree has no list. A comma is a cross join that binds less tightly than any JOIN.
-    pub(super) fn table_references(&mut self) -> Parse<TableWithJoins> {
+    /// `tables, …` as one join. A comma is a cross join that binds less tightly than any JOIN.
+    pub(super) fn table_references(&mut self) -> Parse<Tables> {
         let mut all = self.joined_table()?;
         while self.take(",") {
-            let TableWithJoins { relation, joins } = self.joined_table()?;
-            let join_operator = JoinOperator::CrossJoin(JoinConstraint::None);
-            all.joins.push(Join { relation: operand(relation, joins), global: false, join_operator });
+            let table = operand(self.joined_table()?);
+            all.joins.push(Join { kind: JoinKind::Inner, table, condition: JoinCondition::None });
         }
         Ok(all)
     }
 
     /// A table and its joins. A condition belongs to the last join that has none, and the joins after that one become its right
     /// side: `a JOIN b JOIN c ON x ON y` is `a JOIN (b JOIN c ON x) ON y`.
-    pub(super) fn joined_table(&mut self) -> Parse<TableWithJoins> {
-        let (relation, mut joins) = (self.table_factor()?, Vec::new());
+    pub(super) fn joined_table(&mut self) -> Parse<Tables> {
+        let (first, mut joins) = (self.table()?, Vec::new());
         // The positions of the joins without a condition.
-        let mut open: Vec<(usize, Operator)> = Vec::new();
+        let mut open = Vec::new();
         loop {
-            if let Some(&(at, operator)) = open.last()
-                && let Some(constraint) = self.join_constraint()?
+            if let Some(&at) = open.last()
+                && let Some(condition) = self.join_condition()?
             {
                 let later = joins.split_off(at + 1);
-                let Join { relation, .. } = joins.remove(at);
-                joins.push(Join {
-                    relation: operand(relation, later),
-                    global: false,
-                    join_operator: operator(constraint),
-                });
+                let Join { kind, table, .. } = joins.remove(at);
+                joins.push(Join { kind, table: operand(Tables { first: table, joins: later }), condition });
                 open.pop();
                 continue;
             }
             let is_natural = self.take("NATURAL");
             self.refuse(&FULL_JOINS, "FULL JOIN")?;
-            let Some(operator) = self.choose(&JOINS) else {
-                return if is_natural {
-                    Err(self.wanted("JOIN"))
-                } else {
-                    Ok(TableWithJoins { relation, joins })
-                };
+            let Some(kind) = self.choose(&JOINS) else {
+                return if is_natural { Err(self.wanted("JOIN")) } else { Ok(Tables { first, joins }) };
             };
             self.counts.joins += 1;
             self.counts.check()?;
-            open.extend((!is_natural).then_some((joins.len(), operator)));
-            let join_operator =
-                operator(if is_natural { JoinConstraint::Natural } else { JoinConstraint::None });
-            joins.push(Join { relation: self.table_factor()?, global: false, join_operator });
+            open.extend((!is_natural).then_some(joins.len()));
+            let condition = if is_natural { JoinCondition::Natural } else { JoinCondition::None };
+            joins.push(Join { kind, table: self.table()?, condition });
         }
     }
 
-    fn join_constraint(&mut self) -> Parse<Option<JoinConstraint>> {
+    fn join_condition(&mut self) -> Parse<Option<JoinCondition>> {
         if !self.is("ON DUPLICATE KEY") && self.take("ON") {
-            return Ok(Some(JoinConstraint::On(self.expr()?)));
+            return Ok(Some(JoinCondition::On(self.expr()?)));
         }
-        self.after("USING", |parser| parser.parenthesized_list(Self::object_name).map(JoinConstraint::Using))
+        self.after("USING", |parser| {
+            parser.parenthesized_list(|parser| parser.name_or_string()).map(JoinCondition::Using)
+        })
     }
 
-    fn table_factor(&mut self) -> Parse<TableFactor> {
+    fn table(&mut self) -> Parse<Table> {
         self.parsed.uses_rows |= !self.is("DUAL");
-        let lateral = self.take("LATERAL");
-        if lateral || self.at_subquery() {
-            let (subquery, alias) = (self.subquery()?, self.table_alias()?);
-            return Ok(TableFactor::Derived { lateral, subquery, alias, sample: None });
+        let is_lateral = self.take("LATERAL");
+        if is_lateral || self.at_subquery() {
+            return Ok(Table::Derived { is_lateral, query: self.subquery()?, alias: self.table_alias()? });
         }
         // The braces are ODBC's escape for outer joins.
         if let Some(closing) = self.choose(&[("(", ")"), ("{ OJ", "}")]) {
-            let TableWithJoins { relation, joins } = self.nested(Self::table_references)?;
+            let tables = self.nested(Self::table_references)?;
             self.expect(closing)?;
-            return self.with_outer_alias(operand(relation, joins));
+            return self.with_outer_alias(operand(tables));
         }
         if self.take("JSON_TABLE (") {
             return self.json_table();
         }
-        let name = self.object_name()?;
-        let mut selected = self.partition_selection()?;
-        let alias = self.table_alias()?;
+        let (name, mut partitions, alias) =
+            (self.object_name()?, self.partition_selection()?, self.table_alias()?);
         // DELETE has the clause after the alias.
-        selected.extend(self.partition_selection()?);
+        partitions.extend(self.partition_selection()?);
         let hints = std::iter::from_fn(|| self.index_hint().transpose()).collect::<Parse<_>>()?;
         self.refuse(&SAMPLES, "TABLESAMPLE")?;
-        let mut table = plain_table(name, alias, hints);
-        if let TableFactor::Table { partitions, .. } = &mut table {
-            *partitions = selected;
-        }
-        Ok(table)
+        Ok(Table::Named(NamedTable { name, partitions, alias, hints }))
     }
 
     /// Unlike in MySQL, the alias of a single table can follow parentheses around it.
-    fn with_outer_alias(&mut self, mut table: TableFactor) -> Parse<TableFactor> {
-        if let TableFactor::Table { alias: alias @ None, .. }
-        | TableFactor::Derived { alias: alias @ None, .. }
-        | TableFactor::JsonTable { alias: alias @ None, .. } = &mut table
-        {
+    fn with_outer_alias(&mut self, mut table: Table) -> Parse<Table> {
+        let alias = match &mut table {
+            Table::Named(NamedTable { alias, .. }) | Table::Derived { alias, .. } => alias,
+            Table::Json(json) => &mut json.alias,
+            Table::Joined(_) => return Ok(table),
+        };
+        if alias.is_none() {
             *alias = self.table_alias()?;
         }
         Ok(table)
     }
 
     /// `[[AS] alias [(column, …)]]`
-    fn table_alias(&mut self) -> Parse<Option<TableAlias>> {
+    fn table_alias(&mut self) -> Parse<Option<Alias>> {
         let explicit = self.take("AS");
         let is_keyword = || {
             self.at_clause()
@@ -186,7 +152,7 @@ impl Parser<'_> {
             return Ok(None);
         }
         let name = self.alias()?;
-        self.alias_with_columns(name, explicit).map(Some)
+        self.alias_with_columns(name).map(Some)
     }
 
     /// Whether QUALIFY and a condition come next. The word can also be an alias.
@@ -202,47 +168,31 @@ impl Parser<'_> {
     }
 
     /// `[(column, …)]` after an alias.
-    pub(super) fn alias_with_columns(&mut self, name: Ident, explicit: bool) -> Parse<TableAlias> {
-        let column = |name| ast::TableAliasColumnDef { name, data_type: None };
-        Ok(TableAlias {
-            explicit,
-            name,
-            columns: self.optional_names()?.into_iter().map(column).collect(),
-            at: None,
-        })
+    pub(super) fn alias_with_columns(&mut self, name: String) -> Parse<Alias> {
+        Ok(Alias { name, columns: self.optional_names()? })
     }
 
     /// `[{USE | IGNORE | FORCE} {INDEX | KEY} [FOR {JOIN | ORDER BY | GROUP BY}] ([index, …])]`
-    fn index_hint(&mut self) -> Parse<Option<ast::TableIndexHints>> {
-        use TableIndexHintForClause::{GroupBy, Join, OrderBy};
-        use TableIndexHintType::{Force, Ignore, Use};
-        let Some(hint_type) = self.choose(&[("USE", Use), ("IGNORE", Ignore), ("FORCE", Force)]) else {
-            return Ok(None);
-        };
-        Ok(Some(ast::TableIndexHints {
-            hint_type,
-            index_type: self
-                .expect_choice(&[("INDEX", TableIndexType::Index), ("KEY", TableIndexType::Key)])?,
-            for_clause: self.choose(&[
-                ("FOR JOIN", Join),
-                ("FOR ORDER BY", OrderBy),
-                ("FOR GROUP BY", GroupBy),
-            ]),
-            index_names: self.parenthesized_items(Self::ident)?,
-        }))
+    fn index_hint(&mut self) -> Parse<Option<IndexHint>> {
+        let kinds = [HintKind::Use, HintKind::Ignore, HintKind::Force];
+        let Some(kind) = kinds.into_iter().find(|kind| self.take(kind.keyword())) else { return Ok(None) };
+        self.expect_one(&["INDEX", "KEY"])?;
+        let purpose = self.after("FOR", |parser| parser.expect_one(&["JOIN", "ORDER BY", "GROUP BY"]))?;
+        let indexes = self.parenthesized_items(|parser| parser.name_or_string())?;
+        Ok(Some(IndexHint { kind, purpose: purpose.filter(|purpose| *purpose != "JOIN"), indexes }))
     }
 
     /// The rest of `JSON_TABLE(document, path COLUMNS (…)) alias`.
-    fn json_table(&mut self) -> Parse<TableFactor> {
-        let json_expr = self.expr()?;
+    fn json_table(&mut self) -> Parse<Table> {
+        let document = self.expr()?;
         self.expect(",")?;
-        let (json_path, columns) = (self.json_text()?, self.json_columns()?);
+        let rows = self.json_rows()?;
         self.expect(")")?;
-        Ok(TableFactor::JsonTable { json_expr, json_path, columns, alias: self.table_alias()? })
+        Ok(Table::Json(Box::new(JsonTable { document, rows, alias: self.table_alias()? })))
     }
 
     /// A path or a default of JSON_TABLE.
-    fn json_text(&mut self) -> Parse<ast::ValueWithSpan> {
+    fn json_text(&mut self) -> Parse<Literal> {
         if self.is_name() && self.advanced().is_string() {
             let is_unicode = self.take_any(&["_UTF8MB4", "_UTF8MB3", "_UTF8"]);
             if !is_unicode {
@@ -252,50 +202,35 @@ impl Parser<'_> {
         self.literal()
     }
 
-    fn json_columns(&mut self) -> Parse<Vec<JsonTableColumn>> {
+    fn json_rows(&mut self) -> Parse<JsonRows> {
+        let path = self.json_text()?;
         self.expect("COLUMNS")?;
-        self.nested(|parser| parser.parenthesized_list(Self::json_column))
+        Ok(JsonRows { path, columns: self.nested(|parser| parser.parenthesized_list(Self::json_column))? })
     }
 
-    fn json_column(&mut self) -> Parse<JsonTableColumn> {
+    fn json_column(&mut self) -> Parse<JsonColumn> {
         if self.take("NESTED PATH") || self.advanced().is_string() && self.take("NESTED") {
-            let (path, columns) = (self.json_text()?, self.json_columns()?);
-            return Ok(JsonTableColumn::Nested(ast::JsonTableNestedColumn { path, columns }));
+            return self.json_rows().map(JsonColumn::Nested);
         }
-        let name = self.ident()?;
+        let name = self.name_or_string()?;
         if self.take("FOR ORDINALITY") {
-            return Ok(JsonTableColumn::ForOrdinality(name));
+            return Ok(JsonColumn::Ordinal(name));
         }
-        let r#type = self.data_type()?;
-        let clauses = [self.type_charset()?, self.after("COLLATE", Self::charset_name)?];
+        let (type_name, charset) = (self.data_type()?, self.type_charset()?);
+        let collation = self.after("COLLATE", Self::charset_name)?;
         self.refuse(&["BINARY"], "the attribute BINARY in JSON_TABLE: use COLLATE")?;
-        if clauses != [None, None] {
-            self.parsed.mysql.json_charsets.push((name.span.start, clauses));
-        }
-        let exists = self.take("EXISTS");
+        let tests_existence = self.take("EXISTS");
         self.expect("PATH")?;
-        let (path, mut on_empty, mut on_error) = (self.json_text()?, None, None);
-        while let Some(action) = self.take_one(&["NULL", "ERROR", "DEFAULT"]) {
-            let handling = Some(match action {
-                "NULL" => JsonTableColumnErrorHandling::Null,
-                "ERROR" => JsonTableColumnErrorHandling::Error,
-                _ => {
-                    self.refuse(&["-", "+"], "a default that is not a string in JSON_TABLE")?;
-                    JsonTableColumnErrorHandling::Default(self.json_text()?)
-                }
-            });
-            match self.expect_one(&["ON EMPTY", "ON ERROR"])? {
-                "ON EMPTY" => on_empty = handling,
-                _ => on_error = handling,
-            }
+        let (path, mut fallbacks) = (self.json_text()?, [None, None]);
+        let default = |parser: &mut Self| {
+            parser.refuse(&["-", "+"], "a default that is not a string in JSON_TABLE")?;
+            parser.json_text()
+        };
+        while let Some(fallback) = self.fallback(default)? {
+            fallbacks[self.expect_choice(&[("ON EMPTY", 0), ("ON ERROR", 1)])?] = Some(fallback);
         }
-        Ok(JsonTableColumn::Named(ast::JsonTableNamedColumn {
-            name,
-            r#type,
-            path,
-            exists,
-            on_empty,
-            on_error,
-        }))
+        let column =
+            JsonValueColumn { name, type_name, charset, collation, tests_existence, path, fallbacks };
+        Ok(JsonColumn::Value(Box::new(column)))
     }
 }

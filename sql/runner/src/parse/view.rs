@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::{ast::Statement, tokenizer::Location};
 use twofold_expr::{
     error::{SqlError, codes},
     sql_mode::SqlMode,
 };
 
-use super::{Parse, Parsed, Parser, Scanner, Syntax, scanner::string, statement::tree};
+use super::{Parse, Parsed, Parser, Scanner, Syntax, scanner::string};
 use crate::account::Who;
 
 /// The conditions that a row must satisfy when it is written through a view.
@@ -131,7 +130,7 @@ impl Parser<'_> {
 
     fn view_query(&mut self) -> Parse<Syntax> {
         let with = self.with()?;
-        self.outermost_query(with).map(|query| tree(Statement::Query(query)))
+        self.outermost_query(with)
     }
 
     /// `[SQL SECURITY {DEFINER | INVOKER}]`, as whether it is INVOKER.
@@ -140,30 +139,29 @@ impl Parser<'_> {
     }
 }
 
-/// Changes to a query's text. Each replaces the tokens from its key up to the given location; an empty range inserts.
-pub(crate) type Edits = BTreeMap<Location, (Location, String)>;
+/// Changes to a query's text. Each replaces the tokens from its key up to the given offset; an empty range inserts.
+pub(crate) type Edits = BTreeMap<usize, (usize, String)>;
 
 /// A query on one line, without comments and with `edits` applied. Dump tools put it inside a comment of their own.
 pub(crate) fn rewrite(query: &str, edits: &Edits) -> String {
-    let mut parser = Parser::new(Scanner::of(query), SqlMode::default());
-    let (mut text, mut end) = (String::with_capacity(query.len()), Location::new(1, 1));
-    while !parser.is_at_end() {
-        let span = parser.span();
-        if span.start >= end {
+    let mut scanner = Scanner::of(query);
+    let (mut text, mut end) = (String::with_capacity(query.len()), 0);
+    while !scanner.is_at_end() {
+        if scanner.start >= end {
             // `--` before a space would start a comment.
-            if span.start > end || parser.is("-") && text.ends_with('-') {
+            if scanner.start > end || scanner.is("-") && text.ends_with('-') {
                 text.push(' ');
             }
-            if let Some((until, replacement)) = edits.get(&span.start) {
+            if let Some((until, replacement)) = edits.get(&scanner.start) {
                 text += replacement;
                 end = *until;
             }
         }
-        if span.start >= end {
-            text += &query[parser.start..parser.end];
-            end = span.end;
+        if scanner.start >= end {
+            text += &query[scanner.start..scanner.end];
+            end = scanner.end;
         }
-        parser.advance();
+        scanner.advance();
     }
     text
 }
@@ -208,8 +206,7 @@ mod tests {
 
     #[test]
     fn rewriting_keeps_the_tokens() {
-        let at = |column| Location::new(1, column);
-        let edits = Edits::from([(at(8), (at(11), "a, b".into())), (at(17), (at(17), "d.".into()))]);
+        let edits = Edits::from([(7, (10, "a, b".into())), (16, (16, "d.".into()))]);
         let rewritten = rewrite("SELECT t.* FROM t\n\tWHERE 1--/**/1 /*+ x */ = ' ä  '", &edits);
         assert_eq!(rewritten, "SELECT a, b FROM d.t WHERE 1- - 1 = ' ä  '");
     }

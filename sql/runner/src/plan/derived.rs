@@ -17,9 +17,10 @@ use super::{
 };
 use crate::{
     bind::{
-        self, SetOperation,
+        self,
         tree::{Made, Part, Select, What},
     },
+    parse::ast::SetOperation,
     rewrite::conditions::integer,
 };
 

@@ -1,10 +1,6 @@
 //! Parses the SQL statements and expressions of a program, and refuses those that its kind cannot contain.
 
-use sqlparser::ast;
-use twofold_expr::{
-    error::{SqlError, codes as common},
-    types::SqlType,
-};
+use twofold_expr::error::{SqlError, codes as common};
 use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
 
 use super::{
@@ -39,8 +35,7 @@ const NOT_COMMITTING: [&str; 4] = ["ROLLBACK TO", "ROLLBACK WORK TO", "CREATE TE
 const LISTING: [&str; 7] = ["SHOW", "EXPLAIN", "DESCRIBE", "DESC", "ANALYZE", "OPTIMIZE", "CHECK"];
 
 fn is_query(parsed: &Parsed) -> bool {
-    matches!(&parsed.statement, Syntax::Tree(tree) if matches!(&**tree, ast::Statement::Query(query)
-        if !matches!(*query.body, ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) | ast::SetExpr::Insert(_))))
+    matches!(parsed.statement, Syntax::Query(_))
 }
 
 impl Compiler {
@@ -81,11 +76,11 @@ impl Compiler {
             Err(error) if error.code == common::NOT_SUPPORTED || self.is_stored => return Ok(Err(error)),
             other => other?,
         };
-        if parsed.placeholders() > 0 {
+        if parsed.placeholders > 0 {
             return Err(syntax_error("a stored program cannot contain placeholders"));
         }
         let mut targets: Vec<&VariableName> = parsed.into.iter().collect();
-        if let (None, Syntax::Program(syntax)) = (&parsed.command, &mut parsed.statement) {
+        if let Syntax::Program(syntax) = &mut parsed.statement {
             match &mut **syntax {
                 ProgramSyntax::Diagnostics { items, .. } => {
                     targets.extend(items.iter().map(|(target, _)| target))
@@ -133,11 +128,7 @@ impl Compiler {
 
     /// Emits a jump to the branch whose number a CASE expression gives.
     pub(super) fn switch(&mut self, text: Text<'_>) -> Result<usize, SqlError> {
-        let purpose = Purpose::Variable(SqlType::BIGINT);
-        let mut parsed = parse_value(&self.normalized(text)?, self.program.environment.sql_mode, purpose);
-        if let Ok(parsed) = &mut parsed {
-            parsed.mysql.is_case_statement = true;
-        }
+        let parsed = parse_value(&self.normalized(text)?, self.program.environment.sql_mode, Purpose::Branch);
         let action = self.add(parsed)?.map_or_else(Action::Fail, |value| Action::Switch(value, Vec::new()));
         Ok(self.emit(action))
     }

@@ -79,7 +79,7 @@ impl Runner {
                 let prepared = known
                     .statements
                     .get(*known.numbers.get(&key).ok_or_else(|| unknown("EXECUTE"))?, "EXECUTE")?;
-                if variables.len() != prepared.parsed.placeholders() {
+                if variables.len() != prepared.parsed.placeholders {
                     return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to EXECUTE"));
                 }
                 // USING can name one large variable many times.

@@ -113,7 +113,7 @@ impl PreparedStatements {
             let text = "This command is not supported in the prepared statement protocol yet";
             return Err(SqlError::new(codes::NOT_PREPARABLE, text));
         }
-        let parameters = Parameters::new(parsed.placeholders());
+        let parameters = Parameters::new(parsed.placeholders);
         self.bytes += statement.len();
         // Numbers that are in use are passed over when they come round again.
         loop {

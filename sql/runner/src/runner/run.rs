@@ -417,7 +417,7 @@ impl Runner {
             }
             Statement::Transaction(transaction) => {
                 self.control(transaction, context).await?;
-                self.session.is_released |= statement.extras.releases;
+                self.session.is_released |= transaction.releases();
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Set(settings) => {
@@ -484,17 +484,19 @@ impl Runner {
                     self.commit().await?;
                 }
                 output.limit = self.select_limit().unwrap_or(u64::MAX);
-                self.show(show, &statement.extras, context, output).await.map(|()| Outcome::Rows)
+                self.show(show, context, output).await.map(|()| Outcome::Rows)
             }
             Statement::Account(account) => {
-                let clauses = statement.extras.account.clone().unwrap_or_default();
-                let changes_nothing =
-                    matches!(**account, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
-                        || matches!(clauses.statement, Some(crate::role::RoleStatement::Activate(_)));
+                let changes_nothing = matches!(
+                    account.statement,
+                    AccountStatement::Show(_)
+                        | AccountStatement::ShowCreate(_)
+                        | AccountStatement::Role(crate::role::RoleStatement::Activate(_))
+                );
                 if !changes_nothing {
                     self.commit().await?;
                 }
-                Box::pin(self.administer(account, &clauses, context, output)).await
+                Box::pin(self.administer(&account.statement, &account.clauses, context, output)).await
             }
             Statement::Kill { connection, statement_alone } => {
                 self.handle().kill(*connection, *statement_alone, &self.session.identity).await?;

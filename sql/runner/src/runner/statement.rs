@@ -24,12 +24,14 @@ use crate::{
     bind::{Binder, ImplicitCommit, TableName, Transaction, purge_in_progress, tree::Statement},
     exec::{Pending, statement::Compiled},
     parse::{
-        Parsed, Scanner, hint,
+        Parsed, Scanner,
+        ast::Isolation,
+        hint,
         named::is_named,
         parse_in, parse_within,
         template::{self, Template},
     },
-    session::{Isolation, hints::Hinted},
+    session::hints::Hinted,
 };
 
 /// How often a statement is bound, while tables or primaries change under it.
@@ -325,7 +327,7 @@ impl Runner {
             None => {
                 self.count(Counter::PlanCacheMisses);
                 let parsed = parse_in(text, self.session.sql_mode).ok()?;
-                check_values(parsed.placeholders(), values.len()).ok()?;
+                check_values(parsed.placeholders, values.len()).ok()?;
                 let (statement, types) = self.bind(&parsed, values).await.ok()?;
                 statement.replaces_literals.set(true);
                 let is_reusable = types.is_some();
@@ -377,7 +379,7 @@ impl Runner {
                     false => self.parse(text)?,
                 };
                 let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
-                let placeholders = parsed.placeholders();
+                let placeholders = parsed.placeholders;
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind_to_run(&parsed, values).await?;
                 statement.memory.replace(memory);

@@ -14,14 +14,14 @@ use twofold_expr::{
 use twofold_proto::{Durability, mysql_replication::BinaryLog, replication::SITES_MAX};
 
 use super::{
-    Charsets, FunctionSettings, Isolation, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
+    Charsets, FunctionSettings, Locale, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
     registry::{
         Initial,
         Settable::{Any, Inert, No, Range, Same, Switch, Words},
         VARIABLES, YEAR, known,
     },
 };
-use crate::privilege::Privilege;
+use crate::{parse::ast::Isolation, privilege::Privilege};
 
 const REPEATABLE_READ: &str = "repeatable_read";
 const REPLICA: &str = "twofold_replica";

@@ -117,7 +117,7 @@ impl Database {
 
     pub fn statement(&mut self, text: &str, values: &[Datum], session: &mut Session) -> Result {
         let parsed = parse(text)?;
-        let values: Row = values.iter().cycle().take(parsed.placeholders()).cloned().collect();
+        let values: Row = values.iter().cycle().take(parsed.placeholders).cloned().collect();
         if !values.is_empty()
             && let Ok(Statement::Select(prepared)) = self.bind(&parsed, &[], session)
         {

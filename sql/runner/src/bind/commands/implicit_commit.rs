@@ -1,6 +1,5 @@
 //! What a statement does to the open transaction although it cannot be bound.
 
-use sqlparser::ast::{ColumnDef, ColumnOption, Expr, Statement as Ast, Value};
 use twofold_expr::error::{SqlError, codes};
 
 use crate::{
@@ -8,8 +7,7 @@ use crate::{
     parse::{
         Parsed, Syntax,
         alter::{Alter, Clause},
-        column::Attribute,
-        program::ProgramSyntax,
+        ast::{Attribute, ColumnDef, ColumnDefault, Expr, Literal, Transaction},
         show::Subject,
     },
     privilege::Privilege,
@@ -28,15 +26,14 @@ fn is_from_parser(parsed: &Parsed, error: &SqlError) -> bool {
             && error.text.ends_with("(max = 255); use BLOB or TEXT instead")
         || error.code == codes::INVALID_DEFAULT
             && defined_columns(parsed).into_iter().any(|column| {
-                error.text.ends_with(&format!(" '{}'", column.name.value)) && has_misplaced_default(column)
+                error.text.ends_with(&format!(" '{}'", column.name)) && has_misplaced_default(column)
             })
 }
 
 fn defined_columns(parsed: &Parsed) -> Vec<&ColumnDef> {
     match &parsed.statement {
-        Syntax::Tree(statement) if let Ast::CreateTable(create) = &**statement => {
-            create.columns.iter().collect()
-        }
+        Syntax::CreateTable(create) => create.columns.iter().collect(),
+        Syntax::CreateAs(create) => create.table.columns.iter().collect(),
         Syntax::Alter(alter) if let Alter::Table(_, clauses) = &**alter => clauses
             .iter()
             .filter_map(|clause| match clause {
@@ -50,10 +47,11 @@ fn defined_columns(parsed: &Parsed) -> Vec<&ColumnDef> {
 
 /// Whether a column's invalid default is wrong by its form. MySQL converts a literal to the column's type only after the commit.
 fn has_misplaced_default(column: &ColumnDef) -> bool {
-    column.options.iter().any(|option| match &option.option {
-        ColumnOption::Default(Expr::Value(literal)) => literal.value == Value::Null,
-        ColumnOption::Default(default) => matches!(default, Expr::Function(_)),
-        other => Attribute::of(other) == Some(Attribute::AutoIncrement),
+    column.attributes.iter().any(|attribute| match attribute {
+        Attribute::Default(ColumnDefault::Value(value)) => {
+            matches!(value, Expr::Literal(Literal::Null) | Expr::Call(_))
+        }
+        other => *other == Attribute::AutoIncrement,
     })
 }
 
@@ -68,48 +66,17 @@ pub enum ImplicitCommit {
     CommitAndUnlock,
 }
 
-impl Parsed {
-    /// Whether it creates, changes or drops a database or an object in one, other than a temporary table.
-    pub(crate) fn is_schema_change(&self) -> bool {
-        match &self.statement {
-            _ if let Some(command) = &self.command => command.is_schema_change(),
-            Syntax::Tree(statement) => match &**statement {
-                Ast::CreateTable(create) => !create.temporary,
-                Ast::Drop { temporary, .. } => !temporary,
-                other => matches!(
-                    other,
-                    Ast::CreateDatabase { .. } | Ast::CreateIndex(_) | Ast::Truncate(_) | Ast::CreateView(_)
-                ),
-            },
-            Syntax::CreateAs(create) => create.create.is_schema_change(),
-            Syntax::Program(syntax) => {
-                matches!(
-                    **syntax,
-                    ProgramSyntax::Create(_) | ProgramSyntax::Alter(..) | ProgramSyntax::Drop(..)
-                )
-            }
-            Syntax::View(_) | Syntax::Alter(_) => true,
-            Syntax::Analyze(_) | Syntax::Flush(_) | Syntax::Listing(_) => false,
-            Syntax::Account(_) | Syntax::Do(_) | Syntax::Load(_) => false,
-        }
-    }
-}
-
 impl ImplicitCommit {
     /// That of a statement whose binding has failed with this error.
     pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
         let commits = match &parsed.statement {
             _ if is_from_parser(parsed, error) => false,
-            _ if let Some(command) = &parsed.command => command.is_schema_change(),
-            Syntax::Tree(statement) if matches!(**statement, Ast::LockTables { .. }) => {
-                return ImplicitCommit::CommitAndUnlock;
-            }
-            Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
-            Syntax::Analyze(_) | Syntax::Flush(_) => true,
+            Syntax::Transaction(Transaction::LockTables(_)) => return ImplicitCommit::CommitAndUnlock,
+            Syntax::Analyze(_) | Syntax::Flush(_) | Syntax::MaintainPartitions { .. } => true,
             Syntax::Listing(listing) => {
                 matches!(listing.subject, Subject::Maintenance { .. })
             }
-            _ => parsed.is_schema_change(),
+            other => other.is_schema_change(),
         };
         if commits { ImplicitCommit::Commit } else { ImplicitCommit::None }
     }

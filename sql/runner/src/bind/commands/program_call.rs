@@ -2,7 +2,6 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::SqlError,
@@ -17,15 +16,11 @@ use twofold_proto::{
 use crate::{
     bind::{
         Answer, Binder,
-        expressions::{
-            comparison::Construct,
-            names::{Names, unwrapped},
-        },
-        identifiers,
+        expressions::{comparison::Construct, names::Names},
         tree::{BoundTable, From, Output, Select, Setting, Statement},
     },
     parse::{
-        VariableName,
+        VariableName, ast,
         program::{ConditionName, ProgramName, ProgramSyntax, Purpose},
     },
     privilege::Privilege,
@@ -169,17 +164,10 @@ impl<'a> Binder<'a> {
             ProgramSyntax::Value(value, purpose) => self.settings_statement(|names| {
                 let value = match purpose {
                     // Unlike the expression, the statement compares as `=` does.
-                    _ if self.parsed.mysql.is_case_statement
-                        && let ast::Expr::Case { operand, conditions, else_result, .. } = &**value =>
-                    {
-                        self.case(
-                            operand.as_deref(),
-                            conditions,
-                            else_result.as_deref(),
-                            Construct::Operator,
-                            names,
-                        )?
+                    Purpose::Branch if let ast::Expr::Case(case) = &**value => {
+                        self.case(case, Construct::Operator, names)?
                     }
+                    Purpose::Branch => self.assigned(self.expr(value, names)?, SqlType::BIGINT, names),
                     Purpose::Condition => Expr::Unary(Unary::IsTrue, Box::new(self.condition(value, names)?)),
                     Purpose::Variable(to) => self.assigned(self.expr(value, names)?, *to, names),
                 };
@@ -241,20 +229,10 @@ impl<'a> Binder<'a> {
         let pairs = || program.parameters.iter().zip(arguments).enumerate();
         let mut receivers = Vec::new();
         for (position, (_, argument)) in pairs().filter(|(_, ((mode, _), _))| *mode != Mode::In) {
-            let receiver = match (self.local_of(argument)?, unwrapped(argument)) {
+            let receiver = match (self.local_of(argument)?, argument.unwrapped()) {
                 (Some(variable), _) if variable.is_writable => Receiver::Local(variable.slot),
-                (_, ast::Expr::Identifier(name))
-                    if let Some(user) = name.value.strip_prefix('@')
-                        && name.quote_style.is_none()
-                        && !user.starts_with('@') =>
-                {
-                    Receiver::User(user.to_owned())
-                }
-                (_, ast::Expr::Value(value))
-                    if let Some(index) = self.parsed.placeholder(value.span.start) =>
-                {
-                    Receiver::Placeholder(index)
-                }
+                (_, ast::Expr::UserVariable(name)) => Receiver::User(name.clone()),
+                (_, ast::Expr::Placeholder(index)) => Receiver::Placeholder(*index),
                 _ => {
                     let (number, database, name) =
                         (position + 1, &program.stored.database, &program.stored.name);
@@ -292,11 +270,11 @@ impl<'a> Binder<'a> {
     /// Binds a call that names no built-in function.
     pub(in crate::bind) fn stored_function(
         &self,
-        call: &ast::Function,
+        call: &ast::Call,
         arguments: &[&ast::Expr],
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let name = match identifiers(&call.name)?[..] {
+        let name = match call.name.parts()[..] {
             [name] => ProgramName { database: None, name: name.to_owned() },
             [database, name] => ProgramName { database: Some(database.to_owned()), name: name.to_owned() },
             _ => {

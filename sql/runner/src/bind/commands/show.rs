@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use sqlparser::ast;
 use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType};
 use twofold_proto::{catalog::TableDef, schema::Table, stored_program::ProgramKind};
 
@@ -13,7 +12,10 @@ use crate::{
         tree::{From, Made, Rows, Source, What},
     },
     information::{self, View},
-    parse::show::{Listing, Subject},
+    parse::{
+        ast,
+        show::{Listing, Subject},
+    },
     privilege::Privileges,
     system::table::SystemTable,
     wire::result::ResultColumn,
@@ -59,8 +61,8 @@ pub enum Show {
     Index(TableName),
     /// The session's variables, like a pattern.
     Variables(Option<String>),
-    /// Figures of the server and the connection, like a pattern.
-    Status(Option<String>),
+    /// Figures of the server and the connection, like a pattern, and whether it has GLOBAL.
+    Status(Option<String>, bool),
     /// What the last statement has warned of.
     Warnings,
     /// The connections; with the whole text of their statements.
@@ -167,7 +169,7 @@ impl Show {
                 "Visible",
                 "Expression",
             ],
-            Show::Variables(_) | Show::GlobalVariables(_) | Show::Status(_) => &["Variable_name", "Value"],
+            Show::Variables(_) | Show::GlobalVariables(_) | Show::Status(..) => &["Variable_name", "Value"],
             Show::Warnings | Show::Diagnostics { .. } => &["Level", "Code", "Message"],
             Show::LogStatus => &["File", "Position", "Binlog_Do_DB", "Binlog_Ignore_DB", "Executed_Gtid_Set"],
             Show::LogFiles => &["Log_name", "File_size", "Encrypted"],
@@ -184,18 +186,6 @@ impl Show {
 }
 
 impl Binder<'_> {
-    /// The forms of SHOW that are no [`Listing`]; `None` for other statements.
-    pub(in crate::bind) fn show(&self, statement: &ast::Statement) -> Result<Option<Show>, SqlError> {
-        use ast::Statement as Ast;
-        Ok(Some(match statement {
-            Ast::ShowCreate { obj_type: ast::ShowCreateObject::Table, obj_name } => {
-                Show::CreateTable(self.shown_table(obj_name)?)
-            }
-            Ast::ShowProcessList { full } => Show::Processes(*full),
-            _ => return Ok(None),
-        }))
-    }
-
     pub(in crate::bind) fn listing(&self, listing: &Listing) -> Result<Show, SqlError> {
         let like = listing.like.clone();
         let show = match &listing.subject {
@@ -208,13 +198,22 @@ impl Binder<'_> {
             Subject::Index(table) => Show::Index(self.shown_table(table)?),
             Subject::Variables { global: false } => Show::Variables(like),
             Subject::Variables { global: true } => Show::GlobalVariables(like),
-            Subject::Status => {
-                self.extras.borrow_mut().shows_global = self.parsed.mysql.shows_global;
-                Show::Status(like)
+            Subject::Status { global } => Show::Status(like, *global),
+            Subject::Processes { full } => Show::Processes(*full),
+            Subject::LogStatus => Show::LogStatus,
+            Subject::LogFiles => Show::LogFiles,
+            Subject::CreateTable(table) => {
+                let name = self.shown_table(table)?;
+                if self.stored_view(&name).is_some() {
+                    self.shown_view(name)?
+                } else {
+                    Show::CreateTable(name)
+                }
             }
+            Subject::CreateView(view) => self.shown_view(self.table_name(view)?)?,
             Subject::Maintenance { operation, tables } => {
                 self.volatile.set(true);
-                let table = |name: &ast::ObjectName| {
+                let table = |name: &ast::Name| {
                     let name = self.shown_table(name)?;
                     let exists = self.has_temporary(&name) || self.is_taken(&name);
                     Ok((name, exists))
@@ -243,12 +242,7 @@ impl Binder<'_> {
         Ok(Show::Where(Box::new(show), self.condition(condition, &Names::of(&from, "where clause"))?))
     }
 
-    fn show_columns(
-        &self,
-        name: &ast::ObjectName,
-        like: Option<String>,
-        full: bool,
-    ) -> Result<Show, SqlError> {
+    fn show_columns(&self, name: &ast::Name, like: Option<String>, full: bool) -> Result<Show, SqlError> {
         let name = self.table_name(name)?;
         if self.held_on_columns(&name).is_empty() {
             self.require_any(Privileges::COLUMN, "SELECT", &name)?;

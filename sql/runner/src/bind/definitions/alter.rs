@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use sqlparser::ast;
+use super::retention::Retention;
 use twofold_expr::{
     collation,
     error::{SqlError, codes},
@@ -32,6 +32,7 @@ use crate::{
     bind::{Binder, Define, TableName, refuse},
     parse::{
         alter::{Algorithm, Alter, Clause, Lock},
+        ast,
         logical_partitions::PartitionChange,
         partition::Partitioning,
     },
@@ -90,23 +91,11 @@ struct Options<'c> {
     storage: Option<Storage>,
     /// The inner `None` is DEFAULT.
     durability: Option<Option<Durability>>,
-    new_name: Option<&'c ast::ObjectName>,
-    removes_partitioning: bool,
+    new_name: Option<&'c ast::Name>,
+    retention: Retention<'c>,
     forces_rebuild: bool,
     algorithm: Algorithm,
     lock: Lock,
-}
-
-fn option_name(option: &ast::SqlOption) -> String {
-    match option {
-        ast::SqlOption::KeyValue { key, .. } => key.value.to_uppercase(),
-        ast::SqlOption::NamedParenthesizedList(list) => list.key.value.to_uppercase(),
-        _ => String::new(),
-    }
-}
-
-fn is_about_text(option: &ast::SqlOption) -> bool {
-    ["CHARSET", "CHARACTER SET", "COLLATE"].iter().any(|name| option_name(option).ends_with(name))
 }
 
 /// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
@@ -132,14 +121,17 @@ impl Binder<'_> {
         self.volatile.set(true);
         match statement {
             Alter::Table(name, clauses) => self.alter_table(name, clauses, Privilege::Alter),
-            Alter::DropIndex(name, clauses) => self.alter_table(name, clauses, Privilege::Index),
+            Alter::Index(name, clauses) => self.alter_table(name, clauses, Privilege::Index),
             Alter::Rename(pairs) => self.rename_tables(pairs),
             Alter::Database(name, options) => {
                 let name = name.clone().map_or_else(|| self.database(), Ok)?;
                 self.check_changeable(&name)?;
                 self.session.require_on_database(Privilege::Alter, &name)?;
+                let is_about_text = |option: &&_| {
+                    matches!(option, ast::TableOption::Charset(_) | ast::TableOption::Collation(_))
+                };
                 if let Some(other) = options.iter().find(|option| !is_about_text(option)) {
-                    return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
+                    return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {}", other.name())));
                 }
                 let collation = self.table_options(&name, options)?.charset.resolve()?;
                 Ok(Define::AlterDatabase { collation, name })
@@ -156,14 +148,14 @@ impl Binder<'_> {
 
     pub(super) fn alter_table(
         &self,
-        name: &ast::ObjectName,
+        name: &ast::Name,
         clauses: &[Clause],
         needed: Privilege,
     ) -> Result<Define, SqlError> {
         self.volatile.set(true);
         let alteration = self.alteration(self.changed_with(needed, name)?, clauses)?;
         super::storage::check_pages_follow(alteration.old.def(), clauses)?;
-        if self.parsed.mysql.orders_rows {
+        if clauses.contains(&Clause::OrderBy) {
             refuse([(
                 alteration.new.is_keyless(),
                 "ALTER TABLE … ORDER BY for a table without a primary key",
@@ -199,13 +191,10 @@ impl Binder<'_> {
         let mut keys = DraftKeys::new(&old, &dropped, clauses)?;
         drafts.check_dependencies(self, &keys)?;
         constraints.check_columns(&drafts)?;
-        let partitioning = match &self.parsed.partition_by {
-            None if !options.removes_partitioning
-                && !matches!(self.parsed.mysql.partitions, Some(PartitionChange::Define(_))) =>
-            {
-                partitioning(old.schema.def(), &drafts)?
-            }
-            declared => declared.clone(),
+        let partitioning = match options.retention.partitions {
+            Some(PartitionChange::Define(declared)) => declared.placement(),
+            _ if options.retention.removes_partitioning => None,
+            _ => partitioning(old.schema.def(), &drafts)?,
         };
 
         let collation = options.collation.or_else(|| default_collation(old.schema.def()));
@@ -213,19 +202,10 @@ impl Binder<'_> {
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
         drafts.bind(self, options.converted, &mut columns)?;
         keys.bind(&drafts, &mut columns)?;
-        self.change_visibility(&name, &mut columns)?;
+        change_visibility(&name, clauses, &mut columns)?;
         for clause in clauses {
-            match clause {
-                Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
-                    columns.set_key(Key::of_constraint(key, &self.parsed.mysql)?)?
-                }
-                Clause::Add(key)
-                    if matches!(
-                        **key,
-                        ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_)
-                    ) => {}
-                Clause::Add(key) => columns.indexes.push(Key::of_constraint(key, &self.parsed.mysql)?),
-                _ => {}
+            if let Clause::Add(constraint) = clause {
+                columns.add_constraint(constraint)?;
             }
         }
         self.add_expression_columns(&new_name, &mut columns)?;
@@ -256,9 +236,14 @@ impl Binder<'_> {
             record_binary(&mut new);
         }
         collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
-        self.set_retention(&name, &mut new, Some(old.schema.def()), options.removes_partitioning)?;
-        let changes_more =
-            |clause: &Clause| !matches!(clause, Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_));
+        self.set_retention(&name, &mut new, Some(old.schema.def()), &options.retention)?;
+        let changes_more = |clause: &Clause| match clause {
+            Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_) | Clause::OrderBy => false,
+            Clause::ColumnVisibility(..)
+            | Clause::Partitions(_)
+            | Clause::Option(ast::TableOption::Expiry(_)) => false,
+            _ => true,
+        };
         Ok(TableAlteration {
             next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
             unless_empty: self.set_initial_values(&mut new, &origins),
@@ -286,8 +271,8 @@ impl Binder<'_> {
         for clause in clauses {
             match clause {
                 Clause::Option(option) => {
-                    options.forces_rebuild |= option_name(option) == "ENGINE";
-                    list.push(&**option);
+                    options.forces_rebuild |= *option == ast::TableOption::Engine;
+                    list.push(option);
                 }
                 Clause::Convert { charset, collation } => {
                     refuse([(charset.is_none(), "CONVERT TO CHARACTER SET DEFAULT")])?;
@@ -296,14 +281,16 @@ impl Binder<'_> {
                 }
                 Clause::RenameTable(name) => options.new_name = Some(name),
                 Clause::Force => options.forces_rebuild = true,
-                Clause::RemovePartitioning => options.removes_partitioning = true,
+                Clause::RemovePartitioning => options.retention.removes_partitioning = true,
+                Clause::Partitions(change) => options.retention.partitions = Some(change),
                 Clause::Algorithm(algorithm) => options.algorithm = *algorithm,
                 Clause::Lock(lock) => options.lock = *lock,
                 _ => {}
             }
         }
-        let TableOptions { charset, counts_from: next_id, comment, storage, durability } =
+        let TableOptions { charset, counts_from: next_id, comment, storage, durability, expiry } =
             self.table_options(&table.table, list)?;
+        options.retention.expiry = expiry;
         let default = charset.resolve_or_binary()?;
         options.is_binary = converted.is_none() && charset.is_binary();
         if let (Some(one), Some(other)) = (converted.map(collation::charset), default.map(collation::charset))
@@ -326,31 +313,8 @@ impl Binder<'_> {
         })
     }
 
-    /// Applies ALTER INDEX … INVISIBLE, ALTER COLUMN … SET INVISIBLE, and their opposites.
-    fn change_visibility(&self, table: &TableName, columns: &mut Columns) -> Result<(), SqlError> {
-        for (name, is_invisible) in &self.parsed.mysql.index_visibility {
-            if *is_invisible && name.eq_ignore_ascii_case(crate::bind::PRIMARY) {
-                return Err(SqlError::new(
-                    codes::INVISIBLE_PRIMARY_KEY,
-                    "A primary key index cannot be invisible.",
-                ));
-            }
-            let is_meant = |key: &&mut Key| {
-                key.name.as_ref().is_some_and(|own| crate::bind::expressions::names::same_name(own, name))
-            };
-            columns.indexes.iter_mut().filter(is_meant).for_each(|key| key.is_invisible = *is_invisible);
-        }
-        for (name, is_invisible) in &self.parsed.mysql.column_visibility {
-            let at = super::define::find_column(&columns.list, name).ok_or_else(|| {
-                SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{name}' in '{}'", table.table))
-            })?;
-            columns.list[at].is_invisible = *is_invisible;
-        }
-        Ok(())
-    }
-
     /// The name after RENAME TO, which must be free.
-    fn new_name(&self, name: &TableName, target: Option<&ast::ObjectName>) -> Result<TableName, SqlError> {
+    fn new_name(&self, name: &TableName, target: Option<&ast::Name>) -> Result<TableName, SqlError> {
         let Some(target) = target else { return Ok(name.clone()) };
         let target = self.changed(target)?;
         if self.has_temporary(name) {
@@ -364,4 +328,35 @@ impl Binder<'_> {
             if self.has_temporary(name) { self.has_temporary(&target) } else { self.is_taken(&target) };
         if is_taken && target != *name { Err(table_exists(&target)) } else { Ok(target) }
     }
+}
+
+/// Applies the clauses that make indexes and columns visible or invisible.
+fn change_visibility(table: &TableName, clauses: &[Clause], columns: &mut Columns) -> Result<(), SqlError> {
+    for clause in clauses {
+        match clause {
+            Clause::IndexVisibility(name, true) if name.eq_ignore_ascii_case(crate::bind::PRIMARY) => {
+                return Err(SqlError::new(
+                    codes::INVISIBLE_PRIMARY_KEY,
+                    "A primary key index cannot be invisible.",
+                ));
+            }
+            Clause::IndexVisibility(name, is_invisible) => {
+                let is_meant = |key: &&mut Key| {
+                    key.name.as_ref().is_some_and(|own| crate::bind::expressions::names::same_name(own, name))
+                };
+                columns.indexes.iter_mut().filter(is_meant).for_each(|key| key.is_invisible = *is_invisible);
+            }
+            Clause::ColumnVisibility(name, is_invisible) => {
+                let at = super::define::find_column(&columns.list, name).ok_or_else(|| {
+                    SqlError::new(
+                        codes::UNKNOWN_COLUMN,
+                        format!("Unknown column '{name}' in '{}'", table.table),
+                    )
+                })?;
+                columns.list[at].is_invisible = *is_invisible;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }

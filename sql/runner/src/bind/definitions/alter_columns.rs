@@ -2,7 +2,6 @@
 //!
 //! As in MySQL, a clause names a column of the old table, and at most one clause can name each. AFTER names a column of the new table.
 
-use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::{
     collation,
     declared::Declared,
@@ -21,7 +20,10 @@ use crate::{
     bind::{
         Binder, expressions::names::same_name, queries::select::check_width, table::rows, tree::BoundTable,
     },
-    parse::alter::{Clause, Position},
+    parse::{
+        alter::{Clause, Position},
+        ast,
+    },
 };
 
 /// What a statement does to a column.
@@ -29,7 +31,7 @@ use crate::{
 enum Edit<'c> {
     None,
     Rename,
-    SetDefault(Option<&'c ast::Expr>),
+    SetDefault(Option<&'c ast::ColumnDefault>),
     Define(&'c ast::ColumnDef),
 }
 
@@ -104,7 +106,7 @@ impl<'c> DraftColumns<'c> {
     fn edit(&mut self, clause: &'c Clause) -> Result<(), SqlError> {
         let (name, new_name, edit) = match clause {
             Clause::ChangeColumn(name, definition, _) => {
-                (name, Some(&definition.name.value), Edit::Define(definition))
+                (name, Some(&definition.name), Edit::Define(definition))
             }
             Clause::RenameColumn(name, new) => (name, Some(check_name(new).map(|()| new)?), Edit::Rename),
             Clause::SetDefault(name, default) => (name, None, Edit::SetDefault(default.as_deref())),
@@ -119,10 +121,9 @@ impl<'c> DraftColumns<'c> {
     /// Inserts an added column, or moves a changed one.
     fn place(&mut self, clause: &'c Clause) -> Result<(), SqlError> {
         let (draft, position) = match clause {
-            Clause::AddColumn(definition, position) => (
-                Draft { name: &definition.name.value, origin: None, edit: Edit::Define(definition) },
-                position,
-            ),
+            Clause::AddColumn(definition, position) => {
+                (Draft { name: &definition.name, origin: None, edit: Edit::Define(definition) }, position)
+            }
             Clause::ChangeColumn(name, _, position @ Some(_)) => {
                 let at = self.old.schema.column_index(name).and_then(|origin| self.successor(origin));
                 (self.list.remove(at.ok_or_else(|| self.unknown(name))?), position)
@@ -235,7 +236,7 @@ impl<'c> DraftColumns<'c> {
     pub fn finish(&self, new: &mut TableDef, inherits: &mut [u16]) -> Result<Vec<Option<u16>>, SqlError> {
         let says_null = |at: &u16| match self.list.get(usize::from(*at)) {
             Some(Draft { edit: Edit::Define(definition), .. }) => {
-                definition.options.iter().any(|option| option.option == ColumnOption::Null)
+                definition.attributes.contains(&ast::Attribute::Null)
             }
             _ => false,
         };

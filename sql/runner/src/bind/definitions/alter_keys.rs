@@ -75,8 +75,8 @@ impl<'c> DraftKeys<'c> {
                     let at = keys.untouched(old)?;
                     keys.kept[at].new_name = Some(new);
                 }
-                Clause::ShowIndex(name) if name.eq_ignore_ascii_case(crate::bind::PRIMARY) => {}
-                Clause::ShowIndex(name) => _ = keys.untouched(name)?,
+                Clause::IndexVisibility(name, _) if name.eq_ignore_ascii_case(crate::bind::PRIMARY) => {}
+                Clause::IndexVisibility(name, _) => _ = keys.untouched(name)?,
                 _ => {}
             }
         }

@@ -2,17 +2,18 @@
 //!
 //! The text is stored in the catalog or in dumps, so it must parse to an expression with the same meaning.
 
-use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, UnaryOperator, Value};
 use twofold_expr::{
     error::{SqlError, codes},
-    expression::{Function, named_function::NamedFunction},
+    expression::{Binary, Function, named_function::NamedFunction},
 };
 
 use super::view_text::ViewText;
 use crate::parse::{
+    ast::{self, Expr as Ast, Fallback, Literal, MatchMode, Prefix, Side, string_literal},
+    in_list::unpacked,
     parse_expression,
-    search::{MatchMode, array_cast},
     text::quoted,
+    type_name::TypeName,
 };
 
 /// Functions that depend on the time, the session or chance, with the names that MySQL reports.
@@ -81,75 +82,73 @@ pub(super) fn print_value(name: &str, expr: &Ast) -> Result<String, SqlError> {
     Printer::new(Some(name)).value(expr)
 }
 
-pub(super) fn unnested(mut expr: &Ast) -> &Ast {
-    while let Ast::Nested(inner) = expr {
-        expr = inner;
-    }
-    expr
+/// A comparison operator and its negation.
+pub(super) fn comparison(operator: Binary) -> Option<[&'static str; 2]> {
+    let negation = match operator {
+        Binary::Equal => Binary::NotEqual,
+        Binary::NotEqual => Binary::Equal,
+        Binary::Less => Binary::GreaterOrEqual,
+        Binary::LessOrEqual => Binary::Greater,
+        Binary::Greater => Binary::LessOrEqual,
+        Binary::GreaterOrEqual => Binary::Less,
+        _ => return None,
+    };
+    Some([symbol(operator), symbol(negation)])
 }
 
-/// A comparison operator and its negation.
-pub(in crate::bind) fn comparison(op: &Op) -> Option<[&'static str; 2]> {
-    Some(match op {
-        Op::Eq => ["=", "<>"],
-        Op::NotEq => ["<>", "="],
-        Op::Lt => ["<", ">="],
-        Op::LtEq => ["<=", ">"],
-        Op::Gt => [">", "<="],
-        Op::GtEq => [">=", "<"],
-        _ => return None,
-    })
+fn symbol(operator: Binary) -> &'static str {
+    match operator {
+        Binary::Add => "+",
+        Binary::Subtract => "-",
+        Binary::Multiply => "*",
+        Binary::Divide => "/",
+        Binary::IntegerDivide => "DIV",
+        Binary::Remainder => "%",
+        Binary::BitOr => "|",
+        Binary::BitAnd => "&",
+        Binary::BitXor => "^",
+        Binary::ShiftLeft => "<<",
+        Binary::ShiftRight => ">>",
+        Binary::Equal => "=",
+        Binary::NotEqual => "<>",
+        Binary::Less => "<",
+        Binary::LessOrEqual => "<=",
+        Binary::Greater => ">",
+        Binary::GreaterOrEqual => ">=",
+        Binary::NullSafeEqual => "<=>",
+        Binary::Xor => "xor",
+    }
 }
 
 fn is_predicate(expr: &Ast) -> bool {
-    match unnested(expr) {
-        Ast::BinaryOp { op, .. } => {
-            comparison(op).is_some() || matches!(op, Op::And | Op::Or | Op::Xor | Op::Spaceship)
+    match expr.unnested() {
+        Ast::Binary(_, operator, _) => {
+            comparison(*operator).is_some() || matches!(operator, Binary::Xor | Binary::NullSafeEqual)
         }
-        Ast::UnaryOp { op, .. } => matches!(op, UnaryOperator::Not | UnaryOperator::BangNot),
-        Ast::Value(value) => matches!(value.value, Value::Boolean(_)),
-        Ast::Function(function) => {
+        Ast::Call(function) => {
             let name = function.name.to_string().to_lowercase();
             // Data nodes evaluate no named function, so such a constraint is refused for that reason.
             name == "isnull"
                 || Function::from_name(&name).is_some_and(Function::is_predicate)
                 || NamedFunction::find(&name).is_some()
         }
-        Ast::IsNull(_) | Ast::IsNotNull(_) | Ast::IsUnknown(_) | Ast::IsNotUnknown(_) => true,
-        Ast::IsTrue(_) | Ast::IsNotTrue(_) | Ast::IsFalse(_) | Ast::IsNotFalse(_) => true,
+        Ast::Literal(Literal::Boolean(_))
+        | Ast::Unary(Prefix::Not, _)
+        | Ast::All(_)
+        | Ast::Any(_)
+        | Ast::Is { .. } => true,
         Ast::InList { .. }
         | Ast::Between { .. }
         | Ast::Like { .. }
-        | Ast::RLike { .. }
-        | Ast::MemberOf(_) => true,
-        Ast::Exists { .. } | Ast::InSubquery { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => true,
+        | Ast::Regexp { .. }
+        | Ast::MemberOf(..) => true,
+        Ast::Exists(_) | Ast::InQuery { .. } | Ast::Quantified { .. } => true,
         _ => false,
     }
 }
 
-pub(in crate::bind) fn string(text: &str) -> String {
-    let escaped = text.replace('\\', "\\\\").replace('\'', "\\'");
-    format!("'{}'", escaped.replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0"))
-}
-
 fn not_if(negated: bool, text: String) -> String {
     if negated { format!("(not({text}))") } else { text }
-}
-
-/// Restores the clauses of JSON_VALUE, which the parser has turned into arguments.
-fn json_value(document: &str, path: &str, returning: &str, clauses: &[String]) -> String {
-    let mut text = format!("json_value({document}, {path}");
-    if let Some(data_type) = returning.strip_prefix("cast(NULL as ").and_then(|rest| rest.strip_suffix(')')) {
-        text += &format!(" returning {}", data_type.trim_end_matches(" charset utf8mb4"));
-    }
-    for (clause, event) in clauses.chunks_exact(2).zip(["empty", "error"]) {
-        match (&*clause[0], &*clause[1]) {
-            ("true", _) => text += &format!(" error on {event}"),
-            (_, "NULL") => {}
-            (_, default) => text += &format!(" default {default} on {event}"),
-        }
-    }
-    text + ")"
 }
 
 pub(super) struct Printer<'a> {
@@ -176,34 +175,30 @@ impl<'a> Printer<'a> {
     /// Prints a truth value, or its negation. As in MySQL, NOT is moved into comparisons, AND and OR.
     pub fn condition(&mut self, expr: &Ast, negated: bool) -> Result<String, SqlError> {
         let not = |own: bool| if own != negated { "not " } else { "" };
-        Ok(match unnested(expr) {
-            Ast::UnaryOp { op: UnaryOperator::Not | UnaryOperator::BangNot, expr } => {
-                self.condition(expr, !negated)?
-            }
-            Ast::BinaryOp { op: op @ (Op::And | Op::Or), .. } => self.chain(expr, op, negated)?,
-            Ast::BinaryOp { left, op: Op::Xor, right } => {
+        Ok(match expr.unnested() {
+            Ast::Unary(Prefix::Not, of) => self.condition(of, !negated)?,
+            chain @ (Ast::All(_) | Ast::Any(_)) => self.chain(chain, negated)?,
+            Ast::Binary(left, Binary::Xor, right) => {
                 format!("({} xor {})", self.condition(left, negated)?, self.condition(right, false)?)
             }
-            Ast::BinaryOp { left, op, right } if let Some(forms) = comparison(op) => {
+            Ast::Binary(left, operator, right) if let Some(forms) = comparison(*operator) => {
                 format!("({} {} {})", self.value(left)?, forms[usize::from(negated)], self.value(right)?)
             }
-            Ast::IsNull(of) | Ast::IsUnknown(of) => format!("({} is {}null)", self.value(of)?, not(false)),
-            Ast::IsNotNull(of) | Ast::IsNotUnknown(of) => {
-                format!("({} is {}null)", self.value(of)?, not(true))
+            Ast::Is { of, truth: None, negated: own } => {
+                format!("({} is {}null)", self.value(of)?, not(*own))
             }
-            Ast::IsTrue(of) => format!("({} is {}true)", self.condition(of, false)?, not(false)),
-            Ast::IsNotTrue(of) => format!("({} is {}true)", self.condition(of, false)?, not(true)),
-            Ast::IsFalse(of) => format!("({} is {}false)", self.condition(of, false)?, not(false)),
-            Ast::IsNotFalse(of) => format!("({} is {}false)", self.condition(of, false)?, not(true)),
-            Ast::InList { expr, list, negated: own } if list.len() == 1 => {
-                let op = if *own != negated { "<>" } else { "=" };
-                format!("({} {op} {})", self.value(expr)?, self.list(list)?)
+            Ast::Is { of, truth: Some(truth), negated: own } => {
+                format!("({} is {}{truth})", self.condition(of, false)?, not(*own))
             }
-            Ast::InList { expr, list, negated: own } => {
-                format!("({} {}in ({}))", self.value(expr)?, not(*own), self.list(list)?)
+            Ast::InList { of, list, negated: own } if list.len() == 1 => {
+                let operator = if *own != negated { "<>" } else { "=" };
+                format!("({} {operator} {})", self.value(of)?, self.list(list)?)
             }
-            Ast::Between { expr, negated: own, low, high } => {
-                let (of, low, high) = (self.value(expr)?, self.value(low)?, self.value(high)?);
+            Ast::InList { of, list, negated: own } => {
+                format!("({} {}in ({}))", self.value(of)?, not(*own), self.list(list)?)
+            }
+            Ast::Between { of, bounds: [low, high], negated: own } => {
+                let (of, low, high) = (self.value(of)?, self.value(low)?, self.value(high)?);
                 format!("({of} {}between {low} and {high})", not(*own))
             }
             other => self.other_condition(other, negated)?,
@@ -213,20 +208,17 @@ impl<'a> Printer<'a> {
     /// The predicates that have no negated form, and values that are used as truth values.
     fn other_condition(&mut self, expr: &Ast, negated: bool) -> Result<String, SqlError> {
         Ok(match expr {
-            Ast::BinaryOp { left, op: Op::Spaceship, right } => {
-                not_if(negated, format!("({} <=> {})", self.value(left)?, self.value(right)?))
-            }
-            Ast::Like { negated: own, expr, pattern, escape_char, .. } => {
-                let mut text = format!("({} like {}", self.value(expr)?, self.value(pattern)?);
-                if let Some(escape) = escape_char {
+            Ast::Like { of, pattern, escape, negated: own } => {
+                let mut text = format!("({} like {}", self.value(of)?, self.value(pattern)?);
+                if let Some(escape) = escape {
                     text += &format!(" escape {}", self.value(escape)?);
                 }
                 not_if(*own != negated, text + ")")
             }
-            Ast::RLike { negated: own, expr, pattern, .. } => {
-                not_if(*own != negated, format!("regexp_like({})", self.list([&**expr, pattern])?))
+            Ast::Regexp { of, pattern, negated: own } => {
+                not_if(*own != negated, format!("regexp_like({})", self.list([&**of, pattern])?))
             }
-            Ast::MemberOf(ast::MemberOf { value, array }) => {
+            Ast::MemberOf(value, array) => {
                 not_if(negated, format!("({} member of ({}))", self.value(value)?, self.value(array)?))
             }
             other
@@ -241,19 +233,19 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints nested uses of AND, or of OR, as one list.
-    fn chain(&mut self, expr: &Ast, operator: &Op, negated: bool) -> Result<String, SqlError> {
-        let (mut pending, mut parts) = (vec![expr], Vec::new());
+    fn chain(&mut self, expr: &Ast, negated: bool) -> Result<String, SqlError> {
+        let (mut pending, mut parts, is_all) = (vec![expr], Vec::new(), matches!(expr, Ast::All(_)));
         while let Some(expr) = pending.pop() {
-            match unnested(expr) {
-                Ast::BinaryOp { left, op, right } if op == operator => pending.extend([&**right, left]),
-                part => parts.push(self.condition(part, negated)?),
+            match (expr.unnested(), is_all) {
+                (Ast::All(list), true) | (Ast::Any(list), false) => pending.extend(list.iter().rev()),
+                (part, _) => parts.push(self.condition(part, negated)?),
             }
         }
-        Ok(format!("({})", parts.join(if (*operator == Op::And) != negated { " and " } else { " or " })))
+        Ok(format!("({})", parts.join(if is_all != negated { " and " } else { " or " })))
     }
 
     pub fn value(&mut self, expr: &Ast) -> Result<String, SqlError> {
-        if is_predicate(expr) { self.condition(expr, false) } else { self.operand(unnested(expr)) }
+        if is_predicate(expr) { self.condition(expr, false) } else { self.operand(expr.unnested()) }
     }
 
     fn operand(&mut self, expr: &Ast) -> Result<String, SqlError> {
@@ -263,45 +255,11 @@ impl<'a> Printer<'a> {
             {
                 text
             }
-            Ast::Identifier(name) => self.column(name, name)?,
-            Ast::CompoundIdentifier(parts) if let [first, .., last] = &parts[..] => {
-                self.column(first, last)?
-            }
-            Ast::Value(value) => match &value.value {
-                Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => {
-                    format!("_utf8mb4{}", string(text))
-                }
-                Value::NationalStringLiteral(text) => format!("_utf8mb3{}", string(text)),
-                Value::HexStringLiteral(digits) if !digits.is_empty() => {
-                    format!("0x{}", digits.to_lowercase())
-                }
-                _ if let Some(run) = crate::parse::in_list::unpacked(expr) => self.list(&run?)?,
-                Value::Placeholder(_) => return Err(self.variable()),
-                other => other.to_string(),
-            },
-            Ast::Prefixed { prefix, value } => match &**value {
-                Ast::Value(value) if let Some(text) = value.value.clone().into_string() => {
-                    match value.value {
-                        Value::SingleQuotedString(_) | Value::DoubleQuotedString(_) => {
-                            format!("{prefix}{}", string(&text))
-                        }
-                        _ => format!("{prefix} {value}"),
-                    }
-                }
-                other => format!("{prefix} {other}"),
-            },
-            Ast::TypedString(typed) => format!("{}{}", typed.data_type, typed.value),
-            Ast::Tuple(values) => format!("({})", self.list(values)?),
-            Ast::UnaryOp { op: UnaryOperator::Plus, expr } => self.value(expr)?,
-            Ast::UnaryOp { op, expr } => format!("{op}({})", self.value(expr)?),
-            Ast::BinaryOp { left, op: Op::Arrow, right } => {
-                format!("json_extract({})", self.list([&**left, right])?)
-            }
-            Ast::BinaryOp { left, op: Op::LongArrow, right } => {
-                format!("json_unquote(json_extract({}))", self.list([&**left, right])?)
-            }
-            Ast::BinaryOp { left, op, right } => {
-                format!("({} {op} {})", self.value(left)?, self.value(right)?)
+            Ast::Unary(Prefix::Plus, of) => self.value(of)?,
+            Ast::Unary(Prefix::Minus, of) => format!("-({})", self.value(of)?),
+            Ast::Unary(Prefix::BitNot, of) => format!("~({})", self.value(of)?),
+            Ast::Binary(left, operator, right) => {
+                format!("({} {} {})", self.value(left)?, symbol(*operator), self.value(right)?)
             }
             other => self.construct(other)?,
         })
@@ -310,113 +268,136 @@ impl<'a> Printer<'a> {
     /// The rest of [`Printer::operand`], which keeps the stack frames of operator chains small.
     #[inline(never)]
     fn construct(&mut self, expr: &Ast) -> Result<String, SqlError> {
-        let lower = |text: &dyn ToString| text.to_string().to_lowercase();
         Ok(match expr {
-            Ast::Interval(ast::Interval { value, leading_field: Some(unit), .. }) => {
-                format!("interval {} {}", self.value(value)?, lower(unit))
+            Ast::Name(name) => {
+                self.columns.push(name.last().to_owned());
+                quoted(name.last())
             }
-            Ast::Collate { expr, collation } => {
-                format!("({} collate {})", self.value(expr)?, lower(collation))
+            Ast::Literal(literal) => match literal {
+                Literal::Text(_) => format!("_utf8mb4{literal}"),
+                Literal::National(_) => format!("_utf8mb3{literal}"),
+                Literal::Hex(digits) | Literal::Bits(digits) if !digits.is_empty() => {
+                    format!("0x{}", digits.to_lowercase())
+                }
+                Literal::Bits(_) => "b''".to_owned(),
+                other => other.to_string(),
+            },
+            Ast::Introduced(charset, literal @ Literal::Text(_)) => format!("{charset}{literal}"),
+            Ast::Introduced(charset, literal) => format!("{charset} {literal}"),
+            Ast::Temporal(of, text) => of.keyword().to_owned() + &string_literal(text),
+            Ast::Packed(text) => self.list(&unpacked(text)?)?,
+            Ast::Placeholder(_) | Ast::UserVariable(_) | Ast::SystemVariable(_) | Ast::Assign(..) => {
+                return Err(self.variable());
             }
-            Ast::Case { operand, conditions, else_result, .. } => {
+            Ast::Row(values) => format!("({})", self.list(values)?),
+            Ast::JsonPath { of, path, unquotes } => {
+                let part = format!("json_extract({})", self.list([&**of, path])?);
+                if *unquotes { format!("json_unquote({part})") } else { part }
+            }
+            Ast::Interval(ast::Interval { count, unit }) => format!("interval {} {unit}", self.value(count)?),
+            Ast::Collate(of, collation) => {
+                format!("({} collate {})", self.value(of)?, collation.to_lowercase())
+            }
+            Ast::Case(case) => {
                 let mut text = "(case ".to_owned();
-                if let Some(operand) = operand {
+                if let Some(operand) = &case.operand {
                     text += &(self.value(operand)? + " ");
                 }
-                for case in conditions {
-                    text +=
-                        &format!("when {} then {} ", self.value(&case.condition)?, self.value(&case.result)?);
+                for (condition, result) in &case.branches {
+                    text += &format!("when {} then {} ", self.value(condition)?, self.value(result)?);
                 }
-                if let Some(result) = else_result {
+                if let Some(result) = &case.otherwise {
                     text += &format!("else {} ", self.value(result)?);
                 }
                 text + "end)"
             }
-            Ast::Cast { .. } if let Some((document, element)) = array_cast(expr) => {
-                format!("cast({} as {} array)", self.value(document)?, lower(element))
+            Ast::ArrayCast(document, element) => {
+                format!("cast({} as {element} array)", self.value(document)?)
             }
-            Ast::Cast { expr, data_type, .. }
-            | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
-                let charset =
-                    if matches!(data_type, ast::DataType::Char(_)) { " charset utf8mb4" } else { "" };
-                format!("cast({} as {}{charset})", self.value(expr)?, lower(data_type))
+            Ast::Cast(of, to, None) => format!("cast({} as {})", self.value(of)?, self.cast_target(to)),
+            Ast::Cast(of, to, Some(charset)) => {
+                format!("cast({} as {to} charset {})", self.value(of)?, charset.to_lowercase())
             }
-            Ast::Convert { expr, data_type: Some(data_type), charset: Some(charset), .. } => {
-                format!("cast({} as {} charset {})", self.value(expr)?, lower(data_type), lower(charset))
+            Ast::Recode(of, charset) => {
+                format!("convert({} using {})", self.value(of)?, charset.to_lowercase())
             }
-            Ast::Convert { expr, charset: Some(charset), .. } => {
-                format!("convert({} using {})", self.value(expr)?, lower(charset))
+            Ast::Extract(unit, of) => format!("extract({unit} from {})", self.value(of)?),
+            Ast::Trim { of, side: None, removed: None } => format!("trim({})", self.value(of)?),
+            Ast::Trim { of, side, removed } => {
+                let side = match side {
+                    None | Some(Side::Both) => "both",
+                    Some(Side::Leading) => "leading",
+                    Some(Side::Trailing) => "trailing",
+                };
+                let removed = removed.as_ref().map_or(Ok("_utf8mb4' '".into()), |text| self.value(text))?;
+                format!("trim({side} {removed} from {})", self.value(of)?)
             }
-            Ast::Position { expr, r#in } => format!("locate({})", self.list([&**expr, r#in])?),
-            Ast::Extract { field, expr, .. } => {
-                format!("extract({} from {})", lower(field), self.value(expr)?)
+            Ast::Call(call) => self.function(call)?,
+            Ast::JsonValue(call) => self.json_value(call)?,
+            Ast::Match { .. } if self.view.is_none() => {
+                return Err(SqlError::not_supported("MATCH in the definition of a table"));
             }
-            Ast::Substring { expr, substring_from, substring_for, .. } => {
-                let arguments = [Some(&**expr), substring_from.as_deref(), substring_for.as_deref()];
-                format!("substr({})", self.list(arguments.into_iter().flatten())?)
+            Ast::Match { columns, text, mode } => {
+                let mode = match mode {
+                    MatchMode::Natural => "",
+                    MatchMode::Boolean => " in boolean mode",
+                    MatchMode::Expanded => " with query expansion",
+                };
+                format!("(match {} against ({}{mode}))", self.list(columns)?, self.value(text)?)
             }
-            Ast::Trim { expr, trim_where: None, trim_what: None, .. } => {
-                format!("trim({})", self.value(expr)?)
-            }
-            Ast::Trim { expr, trim_where, trim_what, .. } => {
-                let side = trim_where.as_ref().map_or("both".into(), |side| lower(side));
-                let what = trim_what.as_ref().map_or(Ok("_utf8mb4' '".into()), |what| self.value(what))?;
-                format!("trim({side} {what} from {})", self.value(expr)?)
-            }
-            Ast::Function(function) => self.function(function)?,
-            Ast::Subquery(_)
-            | Ast::Exists { .. }
-            | Ast::InSubquery { .. }
-            | Ast::AnyOp { .. }
-            | Ast::AllOp { .. } => {
+            Ast::Subquery(_) | Ast::Exists(_) | Ast::InQuery { .. } | Ast::Quantified { .. } => {
                 return Err(self.disallowed(codes::CHECK_SUBQUERY, "contains disallowed function"));
             }
-            other => return Err(SqlError::not_supported(format_args!("{other} in a CHECK constraint"))),
+            _ => return Err(SqlError::not_supported("this expression in a CHECK constraint")),
         })
     }
 
-    fn function(&mut self, function: &ast::Function) -> Result<String, SqlError> {
-        let mut name = function.name.to_string().to_lowercase();
+    /// The type of a cast that names no character set.
+    fn cast_target(&self, to: &TypeName) -> String {
+        let charset = if to.name == "char" { " charset utf8mb4" } else { "" };
+        self.view.and_then(|view| view.cast_target(to)).unwrap_or_else(|| format!("{to}{charset}"))
+    }
+
+    fn json_value(&mut self, call: &ast::JsonValue) -> Result<String, SqlError> {
+        let mut text = format!("json_value({}, {}", self.value(&call.document)?, self.value(&call.path)?);
+        if let Some(to) = &call.returning {
+            text += &format!(" returning {}", self.cast_target(to).trim_end_matches(" charset utf8mb4"));
+        }
+        for (fallback, event) in call.fallbacks.iter().zip(["empty", "error"]) {
+            match fallback {
+                None | Some(Fallback::Null | Fallback::Default(Ast::Literal(Literal::Null))) => {}
+                Some(Fallback::Error) => text += &format!(" error on {event}"),
+                Some(Fallback::Default(value)) => {
+                    text += &format!(" default {} on {event}", self.value(value)?)
+                }
+            }
+        }
+        Ok(text + ")")
+    }
+
+    fn function(&mut self, call: &ast::Call) -> Result<String, SqlError> {
+        let mut name = call.name.to_string().to_lowercase();
         if let Some((_, reported)) = DISALLOWED.iter().find(|(known, _)| *known == name) {
             if self.constraint.is_some() {
                 let what = format!("contains disallowed function: {reported}");
                 return Err(self.disallowed(codes::CHECK_NAMED_FUNCTION, &what));
             }
             name = (*reported).to_owned();
-            if function.args == ast::FunctionArguments::None {
-                return Ok(name + "()");
-            }
         }
-        let unsupported = || SqlError::not_supported(format_args!("{function} in a CHECK constraint"));
-        let (ast::FunctionArguments::List(list), None) = (&function.args, &function.over) else {
-            return Err(unsupported());
-        };
+        if call.over.is_some() {
+            return Err(SqlError::not_supported("a window function in a CHECK constraint"));
+        }
         let mut arguments = Vec::new();
-        for argument in &list.args {
-            let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = argument else {
-                return Err(unsupported());
-            };
-            let is_keyword = arguments.is_empty() && KEYWORD_FIRST.contains(&&*name);
-            arguments.push(if is_keyword {
-                argument.to_string().to_uppercase()
-            } else {
-                self.value(argument)?
+        for argument in &call.arguments {
+            arguments.push(match argument.word() {
+                Some(keyword) if arguments.is_empty() && KEYWORD_FIRST.contains(&&*name) => {
+                    keyword.to_uppercase()
+                }
+                _ => self.value(argument)?,
             });
         }
         Ok(match (&*name, &arguments[..]) {
             ("isnull", [of]) => format!("({of} is null)"),
-            ("json_value", [document, path, returning, clauses @ ..]) => {
-                json_value(document, path, returning, clauses)
-            }
-            ("match", [text, columns @ ..]) if !columns.is_empty() => {
-                let mode = match self.view.and_then(|view| view.parsed.mysql.match_mode(function)) {
-                    Some(MatchMode::Natural) => "",
-                    Some(MatchMode::Boolean) => " in boolean mode",
-                    Some(MatchMode::Expanded) => " with query expansion",
-                    None => return Err(SqlError::not_supported("MATCH in the definition of a table")),
-                };
-                format!("(match {} against ({text}{mode}))", columns.join(","))
-            }
             ("date", [of]) => format!("cast({of} as date)"),
             ("mod", [left, right]) => format!("({left} % {right})"),
             _ => {
@@ -424,15 +405,6 @@ impl<'a> Printer<'a> {
                 format!("{}({})", synonym.map_or(&*name, |(_, printed)| printed), arguments.join(","))
             }
         })
-    }
-
-    /// Prints a possibly qualified name, given its first and last parts.
-    fn column(&mut self, first: &ast::Ident, name: &ast::Ident) -> Result<String, SqlError> {
-        if first.quote_style.is_none() && first.value.starts_with('@') {
-            return Err(self.variable());
-        }
-        self.columns.push(name.value.clone());
-        Ok(quoted(&name.value))
     }
 
     fn variable(&self) -> SqlError {

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::ast::{self, ColumnOption};
 use twofold_expr::{
     budget::Kept,
     collation,
-    declared::{Computed, Declared},
+    declared::Declared,
     error::{SqlError, codes},
     expression::{store::stored_value, tree::Expr},
     spatial,
@@ -25,17 +24,11 @@ use super::{
     key::Key,
 };
 use crate::{
-    bind::{
-        Binder,
-        expressions::{
-            data_type::{TypeName, wrong_specifier},
-            names::Names,
-        },
-        syntax_error,
-    },
+    bind::{Binder, expressions::names::Names},
     parse::{
-        column::{Attribute, expression_text},
+        ast::{self, Attribute, ColumnDefault},
         parse_expression,
+        type_name::wrong_specifier,
     },
 };
 
@@ -110,10 +103,10 @@ impl Binder<'_> {
         definition: &ast::ColumnDef,
         columns: &mut Columns,
     ) -> Result<(), SqlError> {
-        let name = &definition.name.value;
+        let name = &definition.name;
         check_name(name)?;
         columns.check_unused(name)?;
-        let clauses = charset_clauses(definition, TypeName::new(&definition.data_type).is_national());
+        let clauses = charset_clauses(definition, definition.type_name.is_national());
         let own = clauses.resolve_or_binary()?;
         let is_binary = clauses.is_binary() || columns.is_binary && own.is_none();
         let fallback = columns.collation.or(columns.presumed).unwrap_or(collation::DEFAULT);
@@ -125,38 +118,42 @@ impl Binder<'_> {
         let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
         let mut column = ColumnDef { nullable: true, ..ColumnDef::new(name.clone(), sql_type.column_type()) };
         let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
-        for option in &definition.options {
-            match &option.option {
-                ColumnOption::Null => column.nullable = true,
-                ColumnOption::NotNull => column.nullable = false,
-                ColumnOption::Default(expr) => default = Some(expr),
-                ColumnOption::Generated { generation_expr: Some(expr), generation_expr_mode, .. } => {
-                    let is_stored = *generation_expr_mode == Some(ast::GeneratedExpressionMode::Stored);
-                    let text = expression_text(expr)
-                        .ok_or_else(|| syntax_error("Expected: an expression after AS"))?;
-                    generated = Some((if is_stored { Computed::Stored } else { Computed::Virtual }, text));
+        for attribute in &definition.attributes {
+            match attribute {
+                Attribute::Null => column.nullable = true,
+                Attribute::NotNull => column.nullable = false,
+                Attribute::Default(value) => default = Some(value),
+                Attribute::Generated { text, is_stored } => {
+                    generated = Some(Generated { expression: text.clone(), is_stored: *is_stored })
                 }
-                ColumnOption::PrimaryKey(_) => columns.set_key(Key::of_column(name))?,
-                ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
-                ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
-                ColumnOption::OnUpdate(_) => has_invalid_update = true,
-                attribute if Attribute::of(attribute) == Some(Attribute::AutoIncrement) => {
-                    if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) {
-                        return Err(wrong_specifier(name));
-                    }
-                    declared.auto_increment = true;
+                Attribute::PrimaryKey => columns.set_key(Key::of_column(name))?,
+                Attribute::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
+                Attribute::OnUpdate(_) => has_invalid_update = true,
+                Attribute::AutoIncrement if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) => {
+                    return Err(wrong_specifier(name));
                 }
-                // See `check_storage` and `is_binary_attribute`.
-                attribute if Attribute::of(attribute).is_some() => {}
-                ColumnOption::Unique(_) => is_unique = true,
-                // See `constraint::column_declarations`.
-                ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
-                ColumnOption::Comment(text) if text.chars().count() > COMMENT_MAX => {
+                Attribute::AutoIncrement => declared.auto_increment = true,
+                Attribute::Unique => is_unique = true,
+                Attribute::Comment(text) if text.chars().count() > COMMENT_MAX => {
                     let text = format!("Comment for field '{name}' is too long (max = {COMMENT_MAX})");
                     return Err(SqlError::new(codes::LONG_COLUMN_COMMENT, text));
                 }
-                ColumnOption::Comment(text) => column.comment.clone_from(text),
-                other => return Err(SqlError::not_supported(other)),
+                Attribute::Comment(text) => column.comment.clone_from(text),
+                Attribute::Invisible => column.is_invisible = true,
+                Attribute::Srid(_)
+                    if !matches!(type_name.special_type(), Some(DeclaredType::Geometry(_))) =>
+                {
+                    return Err(SqlError::new(
+                        codes::WRONG_USAGE,
+                        "Incorrect usage of SRID and non-geometry column",
+                    ));
+                }
+                Attribute::Srid(srid) => column.srid = Some(spatial::check_srid((*srid).into())?),
+                Attribute::Charset(_)
+                | Attribute::Collation(_)
+                | Attribute::Binary
+                | Attribute::Storage(_)
+                | Attribute::Check(_) => {}
             }
         }
         columns.indexes.extend(is_unique.then(|| Key::of_column(name)));
@@ -169,27 +166,11 @@ impl Binder<'_> {
                 columns.inherits.push(columns.list.len() as u16);
             }
             column.collation = columns.variant_of(own.unwrap_or(fallback));
-            if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
+            if definition.attributes.contains(&Attribute::Binary) {
                 column.collation = collation::binary_of(column.collation);
             }
         }
-        for attribute in definition.options.iter().filter_map(|option| Attribute::of(&option.option)) {
-            match attribute {
-                Attribute::Invisible => column.is_invisible = true,
-                Attribute::Srid(_) if column.geometry_type().is_none() => {
-                    return Err(SqlError::new(
-                        codes::WRONG_USAGE,
-                        "Incorrect usage of SRID and non-geometry column",
-                    ));
-                }
-                Attribute::Srid(srid) => {
-                    let srid = spatial::check_srid(srid.into())?;
-                    column.srid = Some(srid);
-                }
-                _ => {}
-            }
-        }
-        if let Some((role, text)) = generated {
+        if generated.is_some() {
             if declared.auto_increment || declared.update_now {
                 return Err(not_with_generated(if declared.update_now {
                     "ON UPDATE"
@@ -197,8 +178,7 @@ impl Binder<'_> {
                     "AUTO_INCREMENT"
                 }));
             }
-            let generated = Generated { expression: text.to_owned(), is_stored: role == Computed::Stored };
-            column.generated = Some(generated);
+            column.generated = generated;
         }
         if default.is_some() {
             self.set_default(&mut column, default)?;
@@ -218,18 +198,22 @@ impl Binder<'_> {
     pub(super) fn set_default(
         &self,
         column: &mut ColumnDef,
-        default: Option<&ast::Expr>,
+        default: Option<&ColumnDefault>,
     ) -> Result<(), SqlError> {
         let mut declared = Declared { default_now: false, ..Declared::of(column) };
         if declared.is_generated() {
             return Err(not_with_generated("DEFAULT"));
         }
         let sql_type = declared.sql_type;
-        let text = if let Some(ast::Expr::Nested(inner)) = default { expression_text(inner) } else { None };
+        let (default, text) = match default {
+            Some(ColumnDefault::Value(value)) => (Some(value), None),
+            Some(ColumnDefault::Expression(text)) => (None, Some(&**text)),
+            None => (None, None),
+        };
         let inner = text.map(parse_expression).transpose()?.map(|(_, inner)| inner);
         // A literal in parentheses is an ordinary default, which all protocols apply.
         let is_literal =
-            |expr: &ast::Expr| text.is_none() || matches!(expr, ast::Expr::Value(_)) && !sql_type.is_long();
+            |expr: &ast::Expr| text.is_none() || matches!(expr, ast::Expr::Literal(_)) && !sql_type.is_long();
         // Migration tools distinguish `DEFAULT (NOW())` from `DEFAULT NOW()`.
         let is_expression = text.is_some();
         let mut expression = None;
@@ -266,7 +250,7 @@ impl Binder<'_> {
         let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
         let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
             Some(datum) if is_literal && !varies => datum,
-            _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
+            _ if varies && matches!(expr, ast::Expr::Call(_)) => return Err(invalid()),
             _ => return Err(SqlError::not_supported("a default expression without parentheses")),
         };
         if datum.is_null() {
@@ -302,17 +286,13 @@ fn invalid_default(column: &ColumnDef) -> SqlError {
     SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
 }
 
-fn is_binary_attribute(option: &ColumnOption) -> bool {
-    Attribute::of(option) == Some(Attribute::Binary)
-}
-
 fn charset_clauses(definition: &ast::ColumnDef, is_national: bool) -> CharsetClauses {
     let mut clauses =
         CharsetClauses { charset: is_national.then(|| collation::UTF8MB3.name.to_owned()), collation: None };
-    for option in &definition.options {
-        match &option.option {
-            ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
-            ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
+    for attribute in &definition.attributes {
+        match attribute {
+            Attribute::Collation(name) => clauses.collation = Some(name.clone()),
+            Attribute::Charset(name) => clauses.charset = Some(name.clone()),
             _ => {}
         }
     }
@@ -331,19 +311,13 @@ fn as_bytes(sql_type: SqlType) -> SqlType {
 
 /// Whether an expression is the current time, at the column's precision if it specifies one.
 fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
-    let function = match expr {
-        ast::Expr::Nested(inner) => return is_now(inner, sql_type),
-        ast::Expr::Function(function) => function,
-        _ => return false,
-    };
-    let arguments = function.args.to_string();
-    let digits = arguments.trim_matches(['(', ')']);
-    if !digits.is_empty() && digits.parse() != Ok(sql_type.decimals()) {
-        return false;
-    }
-    let name = function.name.to_string().to_lowercase();
-    let now = ["current_timestamp", "now", "localtime", "localtimestamp"].contains(&name.as_str());
-    now && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
+    let ast::Expr::Call(call) = expr.unnested() else { return false };
+    let has_digits =
+        |digits: &ast::Expr| digits.number().is_some_and(|text| text.parse() == Ok(sql_type.decimals()));
+    ["current_timestamp", "now", "localtime", "localtimestamp"].iter().any(|name| call.name.is_keyword(name))
+        && call.arguments.len() <= 1
+        && call.arguments.iter().all(has_digits)
+        && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
 }
 
 /// Checks ENUM and SET values and defaults against the final collations of their columns.

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
 use twofold_expr::{
     charset::Encoding,
     declared::Computed,
@@ -26,7 +25,7 @@ use crate::{
         table::rows,
         tree::{BoundTable, Conflict, From, Insert, NewRows, Rows, Statement},
     },
-    parse::{Scanner, parse_expression},
+    parse::{Scanner, ast, parse_expression},
     rewrite::{json_text::with_normal_columns, local_time::localized},
     session::Duty,
 };

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
 use twofold_expr::{
     declared::Declared,
     error::{SqlError, codes},
@@ -32,7 +31,7 @@ use crate::{
         refuse,
         tree::BoundTable,
     },
-    parse::{parse_expression, text::quoted},
+    parse::{ast, parse_expression, text::quoted},
     rewrite::conditions::fold,
     session::Session,
 };
@@ -60,25 +59,15 @@ pub enum Declaration {
     },
 }
 
-fn check_declaration(
-    check: &ast::CheckConstraint,
-    name: Option<&ast::Ident>,
-    column: Option<&ast::Ident>,
-) -> Declaration {
-    Declaration::Check {
-        name: name.or(check.name.as_ref()).map(|name| name.value.clone()),
-        condition: check.expr.clone(),
-        column: column.map(|column| column.value.clone()),
-        is_enforced: check.enforced != Some(false),
-    }
+fn check_declaration(check: &ast::Check, column: Option<&String>) -> Declaration {
+    let ast::Check { name, condition, is_enforced } = check.clone();
+    Declaration::Check { name, condition, column: column.cloned(), is_enforced }
 }
 
 /// The CHECK constraints in a column's definition. As in MySQL 8.4, a REFERENCES clause there declares nothing.
 pub(super) fn column_declarations(column: &ast::ColumnDef) -> impl Iterator<Item = Declaration> {
-    column.options.iter().filter_map(|option| match &option.option {
-        ast::ColumnOption::Check(check) => {
-            Some(check_declaration(check, option.name.as_ref(), Some(&column.name)))
-        }
+    column.attributes.iter().filter_map(|attribute| match attribute {
+        ast::Attribute::Check(check) => Some(check_declaration(check, Some(&column.name))),
         _ => None,
     })
 }
@@ -94,44 +83,37 @@ impl Binder<'_> {
     /// The declaration of a foreign key or CHECK constraint; `None` for any other table constraint.
     pub(in crate::bind) fn declaration(
         &self,
-        constraint: &ast::TableConstraint,
+        constraint: &ast::Constraint,
     ) -> Result<Option<Declaration>, SqlError> {
         let key = match constraint {
-            ast::TableConstraint::Check(check) => return Ok(Some(check_declaration(check, None, None))),
-            ast::TableConstraint::ForeignKey(key) => key,
+            ast::Constraint::Check(check) => return Ok(Some(check_declaration(check, None))),
+            ast::Constraint::ForeignKey(key) => key,
             _ => return Ok(None),
         };
-        refuse([(key.characteristics.is_some(), "deferrable or unenforced foreign keys")])?;
-        let name = key.name.as_ref().map(|name| name.value.clone());
-        if key.columns.len() != key.referred_columns.len() {
+        refuse([(key.has_characteristics, "deferrable or unenforced foreign keys")])?;
+        let name = key.name.clone();
+        if key.columns.len() != key.parent_columns.len() {
             let name = name.as_deref().unwrap_or("foreign key without name");
             let text = format!(
                 "Incorrect foreign key definition for '{name}': Key reference and table reference don't match"
             );
             return Err(SqlError::new(codes::WRONG_FOREIGN_KEY, text));
         }
-        let names = |columns: &[ast::Ident]| columns.iter().map(|column| column.value.clone()).collect();
-        let action = |action: Option<ast::ReferentialAction>| match action {
-            None | Some(ast::ReferentialAction::NoAction) => ReferentialAction::NoAction,
-            Some(ast::ReferentialAction::Restrict) => ReferentialAction::Restrict,
-            Some(ast::ReferentialAction::Cascade) => ReferentialAction::Cascade,
-            Some(ast::ReferentialAction::SetNull) => ReferentialAction::SetNull,
-            Some(ast::ReferentialAction::SetDefault) => ReferentialAction::SetDefault,
-        };
+
         // An unqualified parent is in the child's database, which `Scope::declare_for` puts before the dot.
-        let parent = match key.foreign_table.0.len() {
-            1 => format!(".{}", crate::bind::identifier(&key.foreign_table)?),
-            _ => self.changed(&key.foreign_table)?.catalog(),
+        let parent = match key.parent.single() {
+            Some(table) => format!(".{table}"),
+            None => self.changed(&key.parent)?.catalog(),
         };
         Ok(Some(Declaration::ForeignKey {
-            index_name: name.clone().or(key.index_name.as_ref().map(|name| name.value.clone())),
+            index_name: name.clone().or(key.index_name.clone()),
             key: ForeignKey {
                 name: name.unwrap_or_default(),
-                columns: names(&key.columns),
+                columns: key.columns.clone(),
                 parent,
-                parent_columns: names(&key.referred_columns),
-                on_delete: action(key.on_delete),
-                on_update: action(key.on_update),
+                parent_columns: key.parent_columns.clone(),
+                on_delete: key.on_delete,
+                on_update: key.on_update,
                 is_pending: false,
             },
         }))

@@ -1,6 +1,5 @@
 //! CREATE TABLE … LIKE, CREATE TABLE … SELECT and CREATE TEMPORARY TABLE.
 
-use sqlparser::ast;
 use twofold_expr::{
     decimal::SCALE_MAX,
     declared::{Declared, NumberFormat},
@@ -23,10 +22,9 @@ use crate::{
     bind::{
         Binder, Define, NAME_MAX, PRIMARY, TableName,
         expressions::{float_scale::is_float, names::same_name},
-        refuse,
         tree::Select,
     },
-    parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
+    parse::{ast, create_as::CreateAs},
     privilege::{Privilege, Privileges},
     wire::result::ResultColumn,
 };
@@ -59,13 +57,6 @@ pub struct Fill {
     pub database: Option<String>,
     /// The variables that the query can see in a stored program.
     pub locals: Option<crate::program::Locals>,
-}
-
-fn tree(parsed: &Parsed) -> Result<&ast::Statement, SqlError> {
-    match &parsed.statement {
-        Syntax::Tree(tree) => Ok(tree),
-        _ => Err(syntax_error("Expected: a table definition and a query")),
-    }
 }
 
 /// The type of a column that stores the values of an expression.
@@ -114,14 +105,11 @@ impl Binder<'_> {
     /// Any CREATE TABLE without a query.
     pub(in crate::bind) fn create(&self, create: &ast::CreateTable) -> Result<Define, SqlError> {
         let name = self.require_creating(create, Privileges::NONE)?;
-        let plain = ast::CreateTable { temporary: false, like: None, ..create.clone() };
         let define = match &create.like {
-            None => self.create_table(&plain, &[])?,
-            Some(ast::CreateTableLikeKind::Plain(like) | ast::CreateTableLikeKind::Parenthesized(like)) => {
-                self.create_like(&plain, &like.name, create.temporary)?
-            }
+            None => self.create_table(create, &[])?,
+            Some(source) => self.create_like(create, source)?,
         };
-        if create.temporary {
+        if create.is_temporary {
             return self.hidden(create, define, None);
         }
         self.require_parents(&name, &define).map(|()| define)
@@ -130,7 +118,7 @@ impl Binder<'_> {
     /// Checks the privilege to create a table and, unless it is temporary, the `other` privileges on it. Returns its name.
     fn require_creating(&self, create: &ast::CreateTable, other: Privileges) -> Result<TableName, SqlError> {
         let name = self.changed(&create.name)?;
-        match create.temporary {
+        match create.is_temporary {
             true => self.session.require_on_database(Privilege::CreateTemporaryTables, &name.database)?,
             false => self.session.require_on_table(Privilege::Create | other, &name)?,
         }
@@ -148,11 +136,11 @@ impl Binder<'_> {
         define: Define,
         fill: Option<Fill>,
     ) -> Result<Define, SqlError> {
-        if create.temporary && self.parsed.partition_by.is_some() {
+        if create.is_temporary && create.partitions.as_ref().is_some_and(|all| all.placement().is_some()) {
             let text = "Cannot create temporary table with partitions";
             return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
         }
-        if let (true, Define::CreateTable { table, constraints, .. }) = (create.temporary, &define) {
+        if let (true, Define::CreateTable { table, constraints, .. }) = (create.is_temporary, &define) {
             crate::bind::refuse([(
                 TableDef::from_stored(table).is_cache(),
                 "eviction from a temporary table",
@@ -160,24 +148,15 @@ impl Binder<'_> {
             check_temporary(constraints)?;
         }
         let (name, is_temporary, if_not_exists) =
-            (self.changed(&create.name)?, create.temporary, create.if_not_exists);
+            (self.changed(&create.name)?, create.is_temporary, create.if_not_exists);
         Ok(Define::CreateHidden(Box::new(HiddenCreation { name, define, is_temporary, if_not_exists, fill })))
     }
 
-    fn create_like(
-        &self,
-        create: &ast::CreateTable,
-        source: &ast::ObjectName,
-        is_temporary: bool,
-    ) -> Result<Define, SqlError> {
-        let bare = ast::helpers::stmt_create_table::CreateTableBuilder::new(create.name.clone());
-        if *create != bare.if_not_exists(create.if_not_exists).build() || self.parsed.partition_by.is_some() {
-            return Err(syntax_error("Expected: end of statement after LIKE and a table"));
-        }
+    fn create_like(&self, create: &ast::CreateTable, source: &ast::Name) -> Result<Define, SqlError> {
         let (name, source) = (self.changed(&create.name)?, self.table_name(source)?);
         self.require(Privilege::Select, &source)?;
         name.check_new()?;
-        if name == source && is_temporary == self.has_temporary(&source) {
+        if name == source && create.is_temporary == self.has_temporary(&source) {
             return Err(SqlError::new(
                 codes::SAME_ALIAS,
                 format!("Not unique table/alias: '{}'", name.table),
@@ -205,7 +184,7 @@ impl Binder<'_> {
         {
             table.indexes.insert(0, Index::new(PRIMARY, Vec::new()).into());
         }
-        self.set_retention(&name, &mut table, Some(source_def), false)?;
+        self.set_retention(&name, &mut table, Some(source_def), &Default::default())?;
         default_collation(source_def).into_iter().for_each(|collation| record_default(&mut table, collation));
         if is_binary_table(source_def) {
             record_binary(&mut table);
@@ -223,21 +202,16 @@ impl Binder<'_> {
     pub(in crate::bind) fn create_as(&self, statement: &CreateAs) -> Result<Define, SqlError> {
         // The types of the columns can depend on the values of placeholders.
         self.volatile.set(true);
-        let part = |parsed| Binder {
+        let part = || Binder {
             views: self.views,
             programs: self.programs,
             locals: self.locals,
             variable_copies: self.variable_copies.another(),
-            ..Binder::new(self.tables, self.session, self.now, parsed).with_values(self.values)
+            ..Binder::new(self.tables, self.session, self.now, self.parsed).with_values(self.values)
         };
-        let (ast::Statement::CreateTable(create), ast::Statement::Query(query)) =
-            (tree(&statement.create)?, tree(&statement.query)?)
-        else {
-            return Err(syntax_error("Expected: a table definition and a query"));
-        };
-        refuse([(create.like.is_some(), "LIKE together with a query")])?;
+        let CreateAs { table: create, query, .. } = statement;
         let name = self.require_creating(create, Privilege::Insert.into())?;
-        let select = part(&statement.query).query(query, None)?;
+        let select = part().query(query, None)?;
         let results = select.columns(self.values);
 
         let (mut declared, mut selected) = (create.columns.clone(), Vec::new());
@@ -246,24 +220,22 @@ impl Binder<'_> {
                 let text = format!("Incorrect column name '{:.100}'", result.name);
                 return Err(SqlError::new(codes::WRONG_COLUMN_NAME, text));
             }
-            selected.push(
-                match declared.iter().position(|column| same_name(&column.name.value, &result.name)) {
-                    Some(found) => (declared.remove(found), None),
-                    None => {
-                        let (name, data_type) = (result.name.as_str().into(), ast::DataType::Unspecified);
-                        (
-                            ast::ColumnDef { name, data_type, options: Vec::new() },
-                            Some(self.selected(&select, at, result)),
-                        )
-                    }
-                },
-            );
+            selected.push(match declared.iter().position(|column| same_name(&column.name, &result.name)) {
+                Some(found) => (declared.remove(found), None),
+                None => (
+                    ast::ColumnDef {
+                        name: result.name.clone(),
+                        type_name: Default::default(),
+                        attributes: Vec::new(),
+                    },
+                    Some(self.selected(&select, at, result)),
+                ),
+            });
         }
         let (columns, given): (_, Vec<_>) =
             declared.into_iter().map(|column| (column, None)).chain(selected).unzip();
-        let binder = part(&statement.create);
-        let define =
-            binder.create_table(&ast::CreateTable { temporary: false, columns, ..create.clone() }, &given)?;
+        let binder = part();
+        let define = binder.create_table(&ast::CreateTable { columns, ..create.clone() }, &given)?;
         self.require_parents(&name, &define)?;
         self.warnings.replace(binder.warnings.take());
         let fill = Fill {

@@ -1,6 +1,7 @@
 //! Databases and tables: CREATE, DROP.
 
-use sqlparser::ast;
+use super::retention::Retention;
+use crate::parse::{ast, expiry::Expiry, logical_partitions::PartitionChange};
 use twofold_expr::{
     collation,
     declared::Declared,
@@ -23,11 +24,10 @@ use super::{
     charset::{CharsetClauses, record_binary, record_default},
     column_def::Columns,
     describe::FULLY_REPLICATED,
-    key::{Key, check_auto_increment, keyed_table, positions},
-    storage::{table_durability, table_storage},
+    key::{check_auto_increment, keyed_table, positions},
 };
 use crate::{
-    bind::{Alteration, Binder, HiddenCreation, NAME_MAX, TableName, identifier, refuse},
+    bind::{Alteration, Binder, HiddenCreation, NAME_MAX, TableName, refuse},
     parse::partition::Partitioning,
     privilege::{Privilege, Privileges},
     session::OWN_DATABASE,
@@ -142,7 +142,6 @@ const LAYOUT_OPTIONS: [&str; 13] = [
     "CHECKSUM",
     "COMPRESSION",
     "DELAY_KEY_WRITE",
-    "ENGINE",
     "KEY_BLOCK_SIZE",
     "MAX_ROWS",
     "MIN_ROWS",
@@ -151,9 +150,11 @@ const LAYOUT_OPTIONS: [&str; 13] = [
     "STATS_AUTO_RECALC",
     "STATS_PERSISTENT",
     "STATS_SAMPLE_PAGES",
+    "TABLESPACE",
 ];
 
 /// The table options that have an effect.
+#[derive(Default)]
 pub(super) struct TableOptions {
     pub charset: CharsetClauses,
     /// The first AUTO_INCREMENT value.
@@ -162,67 +163,48 @@ pub(super) struct TableOptions {
     pub storage: Option<Storage>,
     /// The inner `None` is DEFAULT.
     pub durability: Option<Option<Durability>>,
+    /// `Some(None)` for REMOVE TTL.
+    pub expiry: Option<Option<Expiry>>,
 }
 
 impl Binder<'_> {
-    pub(in crate::bind) fn define(&self, statement: &ast::Statement) -> Result<Define, SqlError> {
-        use ast::Statement as Ast;
-        match statement {
-            Ast::CreateTable(create) => self.create(create),
-            Ast::CreateDatabase {
-                db_name,
-                if_not_exists,
-                or_replace: false,
-                location: None,
-                clone: None,
-                default_charset,
-                default_collation,
-                ..
-            } => {
-                let clauses =
-                    CharsetClauses { charset: default_charset.clone(), collation: default_collation.clone() };
-                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve()?)
+    /// DROP of tables, views or a database.
+    pub(in crate::bind) fn drop_objects(
+        &self,
+        kind: ast::Dropped,
+        names: &[ast::Name],
+        if_exists: bool,
+    ) -> Result<Define, SqlError> {
+        let tables = |needs_privilege: bool| {
+            let table = |name| {
+                if needs_privilege { self.changed_with(Privilege::Drop, name) } else { self.changed(name) }
+            };
+            names.iter().map(table).collect::<Result<Vec<_>, _>>()
+        };
+        Ok(match kind {
+            ast::Dropped::Table => Define::DropTables { names: tables(true)?, if_exists },
+            ast::Dropped::TemporaryTable => Define::DropTemporary { names: tables(false)?, if_exists },
+            ast::Dropped::View => {
+                let names = tables(false)?;
+                names.iter().try_for_each(|name| self.session.require_on_table(Privilege::Drop, name))?;
+                Define::DropViews { names, if_exists }
             }
-            Ast::Drop { object_type, if_exists, names, temporary: false, table: None, .. } => {
-                match object_type {
-                    ast::ObjectType::Table => {
-                        let names = names.iter().map(|name| self.changed_with(Privilege::Drop, name));
-                        Ok(Define::DropTables {
-                            names: names.collect::<Result<_, SqlError>>()?,
-                            if_exists: *if_exists,
-                        })
-                    }
-                    ast::ObjectType::Database | ast::ObjectType::Schema => {
-                        let [name] = &names[..] else {
-                            return Err(SqlError::not_supported("this form of DROP"));
-                        };
-                        let name = identifier(name)?;
-                        self.check_changeable(&name)?;
-                        self.session.require_on_database(Privilege::Drop, &name)?;
-                        if name == OWN_DATABASE {
-                            return Err(self.session.denied(&name));
-                        }
-                        Ok(Define::DropDatabase { name, if_exists: *if_exists })
-                    }
-                    other => Err(SqlError::not_supported(format_args!("DROP {other}"))),
+            ast::Dropped::Database => {
+                let [name] = names else { return Err(SqlError::not_supported("this form of DROP")) };
+                let name = name
+                    .single()
+                    .ok_or_else(|| crate::bind::syntax_error(format_args!("`{name}` has too many parts")))?;
+                self.check_changeable(name)?;
+                self.session.require_on_database(Privilege::Drop, name)?;
+                if name == OWN_DATABASE {
+                    return Err(self.session.denied(name));
                 }
+                Define::DropDatabase { name: name.to_owned(), if_exists }
             }
-            Ast::CreateIndex(create) => self.create_index(create),
-            Ast::Drop { object_type: ast::ObjectType::Table, if_exists, names, temporary: true, .. } => {
-                let names = names.iter().map(|name| self.changed(name)).collect::<Result<_, _>>()?;
-                Ok(Define::DropTemporary { names, if_exists: *if_exists })
-            }
-            Ast::Truncate(truncate) => match &truncate.table_names[..] {
-                [one] if truncate.partitions.is_none() => {
-                    Ok(Define::Truncate(self.changed_with(Privilege::Drop, &one.name)?))
-                }
-                _ => Err(SqlError::not_supported("this form of TRUNCATE")),
-            },
-            other => Err(SqlError::not_supported(first_words(&other.to_string()))),
-        }
+        })
     }
 
-    fn create_database(
+    pub(in crate::bind) fn create_database(
         &self,
         name: String,
         if_not_exists: bool,
@@ -242,17 +224,17 @@ impl Binder<'_> {
     }
 
     /// The name of a table that is to be made, changed, or to go.
-    pub(in crate::bind) fn changed(&self, name: &ast::ObjectName) -> Result<TableName, SqlError> {
+    pub(in crate::bind) fn changed(&self, name: &ast::Name) -> Result<TableName, SqlError> {
         let name = self.table_name(name)?;
         self.check_changeable(&name.database)?;
         Ok(name)
     }
 
     /// Like [`Binder::changed`], for a statement that needs these privileges on the table.
-    pub(super) fn changed_with(
+    pub(in crate::bind) fn changed_with(
         &self,
         needed: impl Into<Privileges>,
-        name: &ast::ObjectName,
+        name: &ast::Name,
     ) -> Result<TableName, SqlError> {
         let name = self.changed(name)?;
         self.require(needed, &name).map(|()| name)
@@ -277,7 +259,8 @@ impl Binder<'_> {
     ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
-        let TableOptions { charset, counts_from, comment, storage, durability } = self.check_rest(create)?;
+        let TableOptions { charset, counts_from, comment, storage, durability, expiry } =
+            self.table_options(&create.name, &create.options)?;
         let (collation, is_binary) = (charset.resolve_or_binary()?, charset.is_binary());
         let comment = comment.unwrap_or_default();
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
@@ -287,21 +270,14 @@ impl Binder<'_> {
                 _ => self.define_column(definition, &mut columns)?,
             }
         }
-        for constraint in &create.constraints {
-            match constraint {
-                ast::TableConstraint::PrimaryKey(_) => {
-                    columns.set_key(Key::of_constraint(constraint, &self.parsed.mysql)?)?
-                }
-                ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_) => {}
-                other => columns.indexes.push(Key::of_constraint(other, &self.parsed.mysql)?),
-            }
-        }
+        create.constraints.iter().try_for_each(|constraint| columns.add_constraint(constraint))?;
         if columns.list.is_empty() {
             return Err(SqlError::new(codes::NO_COLUMNS, "A table must have at least 1 column"));
         }
         self.add_expression_columns(&name, &mut columns)?;
         let inherits = std::mem::take(&mut columns.inherits);
-        let mut table = self.assemble(&name, columns, self.parsed.partition_by.as_ref())?;
+        let placement = create.partitions.as_ref().and_then(|all| all.placement());
+        let mut table = self.assemble(&name, columns, placement.as_ref())?;
         check_first_id(&table.columns, counts_from.unwrap_or(1))?;
         set_comment(&mut table, comment)?;
         table.storage = storage.unwrap_or_default();
@@ -313,7 +289,9 @@ impl Binder<'_> {
         } else if let Some(collation) = collation {
             record_default(&mut table, collation);
         }
-        self.set_retention(&name, &mut table, None, false)?;
+        let partitions = create.partitions.clone().map(PartitionChange::Define);
+        let retention = Retention { partitions: partitions.as_ref(), removes_partitioning: false, expiry };
+        self.set_retention(&name, &mut table, None, &retention)?;
         let if_not_exists = create.if_not_exists;
         Ok(Define::CreateTable {
             table: table.to_stored(),
@@ -356,52 +334,34 @@ impl Binder<'_> {
         self.check_computed(table)
     }
 
-    /// Returns the table options, and refuses any clause other than those, columns and constraints.
-    fn check_rest(&self, create: &ast::CreateTable) -> Result<TableOptions, SqlError> {
-        refuse([(create.or_replace, "CREATE OR REPLACE")])?;
-        let plain = ast::helpers::stmt_create_table::CreateTableBuilder::new(create.name.clone())
-            .if_not_exists(create.if_not_exists)
-            .columns(create.columns.clone())
-            .constraints(create.constraints.clone())
-            .table_options(create.table_options.clone())
-            .build();
-        refuse([(
-            ast::Statement::CreateTable(create.clone()) != ast::Statement::from(plain),
-            "this form of CREATE TABLE",
-        )])?;
-        let options = match &create.table_options {
-            ast::CreateTableOptions::None => &[][..],
-            ast::CreateTableOptions::Plain(options) => options,
-            _ => return Err(SqlError::not_supported("this form of table options")),
-        };
-        self.table_options(&create.name, options)
-    }
-
     pub(super) fn table_options<'o>(
         &self,
         table: &dyn std::fmt::Display,
-        options: impl IntoIterator<Item = &'o ast::SqlOption>,
+        options: impl IntoIterator<Item = &'o ast::TableOption>,
     ) -> Result<TableOptions, SqlError> {
-        let (mut clauses, mut counts_from, mut text, mut storage, mut durability) =
-            (CharsetClauses::default(), None, None, None, None);
+        use ast::TableOption;
+        let mut all = TableOptions::default();
         for option in options {
             match option {
-                ast::SqlOption::KeyValue { key, value }
-                    if key.value.eq_ignore_ascii_case("auto_increment") =>
-                {
-                    counts_from = Some(first_id(&value.to_string())?);
+                TableOption::Charset(name) => all.charset.charset = Some(name.clone()),
+                TableOption::Collation(name) => all.charset.collation = Some(name.clone()),
+                TableOption::AutoIncrement(value) => all.counts_from = Some(first_id(value)?),
+                TableOption::Comment(text) if text.chars().count() > TABLE_COMMENT_MAX => {
+                    let text = format!("Comment for table '{table}' is too long (max = {TABLE_COMMENT_MAX})");
+                    return Err(SqlError::new(codes::LONG_TABLE_COMMENT, text));
                 }
-                ast::SqlOption::Comment(comment) => text = Some(comment.to_string()),
-                ast::SqlOption::TableSpace(option) => storage = table_storage(option).or(storage),
-                _ if let Some(given) = table_durability(option) => durability = Some(given),
-                other => check_option(other, &mut clauses)?,
+                TableOption::Comment(text) => all.comment = Some(text.clone()),
+                TableOption::Storage(storage) => all.storage = Some(*storage),
+                TableOption::Durability(durability) => all.durability = Some(*durability),
+                TableOption::Expiry(expiry) => all.expiry = Some(expiry.clone()),
+                TableOption::Engine => {}
+                TableOption::Other(name) if LAYOUT_OPTIONS.contains(name) => {}
+                TableOption::Other(name) => {
+                    return Err(SqlError::not_supported(format_args!("{name} in a table definition")));
+                }
             }
         }
-        if text.as_ref().is_some_and(|text| text.chars().count() > TABLE_COMMENT_MAX) {
-            let error = format!("Comment for table '{table}' is too long (max = {TABLE_COMMENT_MAX})");
-            return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
-        }
-        Ok(TableOptions { charset: clauses, counts_from, comment: text, storage, durability })
+        Ok(all)
     }
 }
 
@@ -455,23 +415,6 @@ pub(in crate::bind) fn check_name(name: &str) -> Result<(), SqlError> {
     }
 }
 
-/// Collects a table's character set and collation, and accepts the options that select another server's storage layout.
-fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result<(), SqlError> {
-    match option {
-        ast::SqlOption::KeyValue { key, value } => match key.value.to_uppercase().as_str() {
-            "CHARSET" | "CHARACTER SET" | "DEFAULT CHARSET" | "DEFAULT CHARACTER SET" => {
-                clauses.charset = Some(value.to_string());
-            }
-            "COLLATE" | "DEFAULT COLLATE" => clauses.collation = Some(value.to_string()),
-            name if LAYOUT_OPTIONS.contains(&name) => {}
-            other => return Err(SqlError::not_supported(format_args!("{other} in a table definition"))),
-        },
-        ast::SqlOption::NamedParenthesizedList(list) if list.key.value.eq_ignore_ascii_case("engine") => {}
-        other => return Err(SqlError::not_supported(format_args!("{other} in a table definition"))),
-    }
-    Ok(())
-}
-
 /// Applies the option COMMENT.
 pub(super) fn set_comment(table: &mut TableDef, comment: String) -> Result<(), SqlError> {
     match is_fully_replicated(&comment)? {
@@ -493,11 +436,6 @@ fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
         }
         _ => Ok(false),
     }
-}
-
-/// The first two words, for errors.
-fn first_words(text: &str) -> String {
-    text.split_whitespace().take(2).collect::<Vec<_>>().join(" ")
 }
 
 impl TableName {

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::{
@@ -35,7 +34,7 @@ use crate::{
         queries::select::check_width,
         tree::{BoundTable, From, Item, Source},
     },
-    parse::parse_expression,
+    parse::{ast, parse_expression},
     rewrite::{
         conditions::{contains, map_operands},
         local_time::parses_dates,
@@ -52,12 +51,12 @@ pub(in crate::bind) const INDEX_CLAUSE: &str = "functional index";
 pub(super) fn declared_text(index: &str, expr: &ast::Expr) -> Result<String, SqlError> {
     let (code, text) = match expr {
         ast::Expr::Nested(inner) => return declared_text(index, inner),
-        ast::Expr::Identifier(name) if !name.value.starts_with('@') => (
+        ast::Expr::Name(name) if name.single().is_some() => (
             codes::INDEX_ON_COLUMN,
             "Functional index on a column is not supported. Consider using a regular index instead."
                 .to_owned(),
         ),
-        ast::Expr::Tuple(_) => (
+        ast::Expr::Row(_) => (
             codes::INDEX_ON_ROW,
             format!("Expression of functional index '{index}' cannot refer to a row value."),
         ),

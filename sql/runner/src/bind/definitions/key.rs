@@ -1,6 +1,5 @@
 //! The definitions of primary keys and indexes.
 
-use sqlparser::ast;
 use twofold_expr::{
     declared::Computed,
     error::{SqlError, codes},
@@ -20,10 +19,7 @@ use super::{
     index::duplicate_name,
     search_index::checked_prefixes,
 };
-use crate::{
-    bind::{refuse, syntax_error},
-    parse::{MysqlClauses, key::KeyOption, search::array_cast},
-};
+use crate::{bind::refuse, parse::ast};
 
 /// The name of the generated key of a table without a primary key.
 pub const ROW_ID: &str = "twofold_row_id";
@@ -53,6 +49,18 @@ pub(in crate::bind) struct Key {
     pub is_unchanged: bool,
 }
 
+impl super::column_def::Columns {
+    /// Adds the key, if the constraint is one.
+    pub(super) fn add_constraint(&mut self, constraint: &ast::Constraint) -> Result<(), SqlError> {
+        match constraint {
+            ast::Constraint::Key(key) if key.kind == ast::KeyKind::Primary => self.set_key(Key::new(key)?)?,
+            ast::Constraint::Key(key) => self.indexes.push(Key::new(key)?),
+            ast::Constraint::ForeignKey(_) | ast::Constraint::Check(_) => {}
+        }
+        Ok(())
+    }
+}
+
 impl Key {
     /// The key that PRIMARY KEY or UNIQUE declares in the definition of a column.
     pub fn of_column(column: &str) -> Key {
@@ -63,96 +71,52 @@ impl Key {
         }
     }
 
-    /// The key of a PRIMARY KEY, UNIQUE or INDEX clause.
-    pub fn of_constraint(constraint: &ast::TableConstraint, clauses: &MysqlClauses) -> Result<Key, SqlError> {
-        use ast::TableConstraint as Ast;
-        let (name, columns, method, options) = match constraint {
-            Ast::PrimaryKey(key) => (None, &key.columns, &key.index_type, &key.index_options),
-            Ast::Unique(key) => (
-                key.index_name.as_ref().or(key.name.as_ref()),
-                &key.columns,
-                &key.index_type,
-                &key.index_options,
-            ),
-            Ast::Index(key) => (key.name.as_ref(), &key.columns, &key.index_type, &key.index_options),
-            other => return Err(SqlError::not_supported(other)),
+    fn new(key: &ast::Key) -> Result<Key, SqlError> {
+        let ast::Key { kind, name, parts, method, is_global, is_invisible, comment } = key;
+        let unique = matches!(kind, ast::KeyKind::Primary | ast::KeyKind::Unique);
+        let is_array = |part: &ast::KeyPart| matches!(&part.indexed, ast::Indexed::Expression(expr) if matches!(expr.unwrapped(), ast::Expr::ArrayCast(..)));
+        let search = match kind {
+            ast::KeyKind::Search(method) => Some(*method),
+            _ => parts.iter().any(is_array).then_some(Method::Array),
         };
-        let unique = !matches!(constraint, Ast::Index(_));
-        Key::new(name.map(|name| name.value.clone()), columns, unique, method.as_ref(), options, clauses)
-    }
-
-    fn new<'a>(
-        name: Option<String>,
-        columns: &[ast::IndexColumn],
-        unique: bool,
-        mut method: Option<&'a ast::IndexType>,
-        options: &'a [ast::IndexOption],
-        clauses: &MysqlClauses,
-    ) -> Result<Key, SqlError> {
-        let mut comment = String::new();
-        let is_global =
-            |method: &ast::IndexType| method.to_string().eq_ignore_ascii_case(global_index::METHOD);
-        let is_array = |column: &ast::IndexColumn| {
-            array_cast(crate::bind::expressions::names::unwrapped(&column.column.expr)).is_some()
-        };
-        let (mut search, mut is_invisible) = (columns.iter().any(is_array).then_some(Method::Array), false);
-        for option in clauses.options_of_key(columns) {
-            match option {
-                KeyOption::Invisible => is_invisible = true,
-                KeyOption::Search(method) => search = Some(method),
+        let method = match (search, is_global, method.as_deref()) {
+            (Some(_), true, _) => return Err(SqlError::not_supported("GLOBAL for this kind of index")),
+            (Some(search), false, _) => IndexMethod::Search(search),
+            (None, true, _) if !unique => IndexMethod::Global,
+            // A unique index is global anyway.
+            (None, true, _) | (None, false, None) => IndexMethod::Unspecified,
+            (None, false, Some("BTREE")) => IndexMethod::BTree,
+            (None, false, Some("HASH")) => IndexMethod::Hash,
+            (None, false, Some(other)) => {
+                return Err(SqlError::not_supported(format_args!("index type {other}")));
             }
-        }
-        for option in options {
-            match option {
-                // BTREE and HASH have no effect, so they give way.
-                ast::IndexOption::Using(named) => {
-                    method = method.filter(|first| is_global(first)).or(Some(named))
-                }
-                ast::IndexOption::Comment(text) => comment.clone_from(text),
-            }
-        }
-        let method = match method {
-            _ if let Some(search) = search => {
-                refuse([(method.is_some_and(is_global), "GLOBAL for this kind of index")])?;
-                IndexMethod::Search(search)
-            }
-            None => IndexMethod::Unspecified,
-            // Primary and unique keys are always global.
-            Some(method) if is_global(method) => {
-                if unique {
-                    IndexMethod::Unspecified
-                } else {
-                    IndexMethod::Global
-                }
-            }
-            Some(ast::IndexType::BTree) => IndexMethod::BTree,
-            Some(ast::IndexType::Hash) => IndexMethod::Hash,
-            Some(other) => return Err(SqlError::not_supported(format_args!("index type {other}"))),
         };
         if comment.chars().count() > COMMENT_MAX {
-            let text =
-                format!("Comment for index '{}' is too long (max = {COMMENT_MAX})", name.unwrap_or_default());
+            let text = format!(
+                "Comment for index '{}' is too long (max = {COMMENT_MAX})",
+                name.as_deref().unwrap_or_default()
+            );
             return Err(SqlError::new(codes::LONG_INDEX_COMMENT, text));
         }
-        let part = |column: &ast::IndexColumn| {
-            let (indexed, prefix) = match &column.column.expr {
-                expr @ ast::Expr::Nested(_) => {
+        let part = |part: &ast::KeyPart| {
+            let (indexed, prefix) = match &part.indexed {
+                ast::Indexed::Column(column, prefix) => (Indexed::Column(column.clone()), *prefix),
+                ast::Indexed::Expression(expr) => {
                     (Indexed::Expression(declared_text(name.as_deref().unwrap_or(DEFAULT_NAME), expr)?), None)
                 }
-                other => {
-                    let (name, prefix) = name_and_prefix(other).ok_or_else(|| {
-                        syntax_error(format_args!(
-                            "Expected: a column, or an expression in parentheses, found: {other}"
-                        ))
-                    })?;
-                    (Indexed::Column(name), prefix)
-                }
             };
-            let descending = column.column.options.sort == Some(ast::OrderBySort::Desc);
-            Ok((indexed, PartOptions { prefix, descending }))
+            Ok((indexed, PartOptions { prefix, descending: part.is_descending }))
         };
-        let parts = columns.iter().map(part).collect::<Result<_, SqlError>>()?;
-        Ok(Key { name, parts, method, is_invisible, comment, unique, is_unchanged: false })
+        let parts = parts.iter().map(part).collect::<Result<_, SqlError>>()?;
+        Ok(Key {
+            name: name.clone(),
+            parts,
+            method,
+            is_invisible: *is_invisible,
+            comment: comment.clone(),
+            unique,
+            is_unchanged: false,
+        })
     }
 
     /// The index that it declares for a table.
@@ -211,18 +175,6 @@ impl Key {
             return Err(SqlError::new(codes::KEY_TOO_LONG, text));
         }
         Ok((key, parts))
-    }
-}
-
-/// Reads `name` or `name(length)`.
-fn name_and_prefix(expr: &ast::Expr) -> Option<(String, Option<u32>)> {
-    match expr {
-        ast::Expr::Identifier(name) => Some((name.value.clone(), None)),
-        ast::Expr::Function(call) => {
-            let length: u64 = call.args.to_string().trim_matches(['(', ')']).parse().ok()?;
-            Some((crate::bind::identifier(&call.name).ok()?, Some(length.try_into().unwrap_or(u32::MAX))))
-        }
-        _ => None,
     }
 }
 

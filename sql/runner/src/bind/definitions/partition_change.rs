@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use sqlparser::ast;
 use twofold_expr::{
     declared::type_text,
     error::{SqlError, codes},
@@ -24,8 +23,11 @@ use crate::{
         expressions::names::same_name,
         writes::partition_rows::{condition_of, partitions_of, unknown_partition},
     },
-    parse::logical_partitions::{
-        LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme,
+    parse::{
+        ast,
+        logical_partitions::{
+            LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme,
+        },
     },
     privilege::Privilege,
 };
@@ -189,7 +191,7 @@ impl Binder<'_> {
 
     /// Whether the catalog keeps these partitions. A clause that only places the rows needs none.
     fn is_recorded(&self, declared: &LogicalPartitions, definition: &TableDef) -> Result<bool, SqlError> {
-        let placing = self.parsed.partition_by.as_ref();
+        let placing = declared.placement();
         if placing.is_some_and(|placing| placing.columns.is_empty() || !definition.is_keyless()) {
             return Ok(declared.partitions.len() > 1);
         }
@@ -197,7 +199,7 @@ impl Binder<'_> {
     }
 
     /// Checks the other table of EXCHANGE PARTITION.
-    fn exchanged(&self, table: &TableName, other: &ast::ObjectName) -> Result<TableName, SqlError> {
+    fn exchanged(&self, table: &TableName, other: &ast::Name) -> Result<TableName, SqlError> {
         let needed = Privilege::Alter | Privilege::Insert | Privilege::Create | Privilege::Drop;
         self.session.require_on_table(needed, table)?;
         let name = self.changed_with(needed, other)?;
@@ -223,7 +225,7 @@ impl Binder<'_> {
     /// Checks the names after ANALYZE PARTITION and the like.
     pub(in crate::bind) fn check_maintained(
         &self,
-        table: &ast::ObjectName,
+        table: &ast::Name,
         names: Option<&[String]>,
     ) -> Result<(), SqlError> {
         let table = self.table_of(self.changed_with(Privilege::Select, table)?, None)?;
@@ -261,7 +263,7 @@ impl Binder<'_> {
                 Datum::Binary(bytes) if all.has_columns && str::from_utf8(&bytes).is_err() => {
                     Ok(format!("x'{}'", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()))
                 }
-                value if all.has_columns && !value.is_null() => Ok(check_text::string(&value.text())),
+                value if all.has_columns && !value.is_null() => Ok(ast::string_literal(&value.text())),
                 _ => Err(invalid(text)),
             },
         };

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, FunctionArg, FunctionArgExpr, UnaryOperator};
+use twofold_expr::expression::Binary;
 use twofold_expr::types::SqlType;
 use twofold_proto::catalog::TableDef;
 
-use super::{check_text::unnested, define::find_column};
+use super::define::find_column;
 use crate::parse::{
+    ast::{Expr as Ast, Literal, Prefix},
     logical_partitions::{LogicalPartitions, Partition, Scheme},
     parse_expression,
     text::quoted,
@@ -50,8 +51,7 @@ struct Inspector<'t> {
 
 impl Inspector<'_> {
     fn column(&mut self, expr: &Ast) -> Option<SqlType> {
-        let Ast::Identifier(name) = unnested(expr) else { return None };
-        let at = find_column(&self.table.columns, &name.value)?;
+        let at = find_column(&self.table.columns, expr.unnested().word()?)?;
         self.columns.push(at as u16);
         Some(SqlType::of(&self.table.columns[at]))
     }
@@ -59,24 +59,22 @@ impl Inspector<'_> {
     fn number(&mut self, expr: &Ast) -> Option<()> {
         let is_date = |of| matches!(of, SqlType::Date | SqlType::DateTime(_));
         let is_time = |of| matches!(of, SqlType::Time(_) | SqlType::DateTime(_));
-        match unnested(expr) {
-            Ast::Value(value) => matches!(value.value, ast::Value::Number(..)).then_some(()),
-            Ast::Identifier(_) => {
+        match expr.unnested() {
+            Ast::Literal(Literal::Number(_)) => Some(()),
+            Ast::Name(_) => {
                 let of = self.column(expr)?;
                 let is_exact = matches!(of, SqlType::Decimal { .. } | SqlType::Year | SqlType::Bit(_));
                 (of.is_integer() || is_exact).then_some(())
             }
-            Ast::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Plus, expr }
-            | Ast::Ceil { expr, .. }
-            | Ast::Floor { expr, .. } => self.number(expr),
-            Ast::BinaryOp {
+            Ast::Unary(Prefix::Minus | Prefix::Plus, of) => self.number(of),
+            Ast::Binary(
                 left,
-                op: Op::Plus | Op::Minus | Op::Multiply | Op::Modulo | Op::MyIntegerDivide,
+                Binary::Add | Binary::Subtract | Binary::Multiply | Binary::Remainder | Binary::IntegerDivide,
                 right,
-            } => self.number(left).and(self.number(right)),
-            Ast::Extract { field, expr, .. } => {
-                let (unit, of) = (field.to_string().to_lowercase(), self.column(expr)?);
-                match &*unit {
+            ) => self.number(left).and(self.number(right)),
+            Ast::Extract(unit, of) => {
+                let of = self.column(of)?;
+                match &**unit {
                     "week" => false,
                     "year" | "year_month" | "quarter" | "month" | "day" => is_date(of),
                     _ if unit.starts_with("day_") => matches!(of, SqlType::DateTime(_)),
@@ -84,14 +82,12 @@ impl Inspector<'_> {
                 }
                 .then_some(())
             }
-            Ast::Function(function) => {
-                let ast::FunctionArguments::List(list) = &function.args else { return None };
+            Ast::Call(function) => {
                 let (name, known) = (function.name.to_string().to_lowercase(), self.columns.len());
-                for argument in &list.args {
-                    let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = argument else { return None };
+                for argument in &function.arguments {
                     let is_allowed = match &*name {
                         name if OF_NUMBERS.contains(&name) => self.number(argument).is_some(),
-                        "yearweek" if self.columns.len() > known => matches!(argument, Ast::Value(_)),
+                        "yearweek" if self.columns.len() > known => matches!(argument, Ast::Literal(_)),
                         name if OF_DATES.contains(&name) => is_date(self.column(argument)?),
                         name if OF_TIMES.contains(&name) => is_time(self.column(argument)?),
                         "unix_timestamp" => matches!(self.column(argument)?, SqlType::Timestamp(_)),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::ast;
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     redefine::{Redefinition, ViewRename},
@@ -11,6 +10,7 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, Define, TableName},
+    parse::ast,
     privilege::Privilege,
 };
 
@@ -26,10 +26,7 @@ impl Binder<'_> {
     }
 
     /// Follows the pairs from left to right, and returns their net effect.
-    pub(super) fn rename_tables(
-        &self,
-        pairs: &[(ast::ObjectName, ast::ObjectName)],
-    ) -> Result<Define, SqlError> {
+    pub(super) fn rename_tables(&self, pairs: &[(ast::Name, ast::Name)]) -> Result<Define, SqlError> {
         // For each name that a pair has touched: the original name of the object that has it now.
         let mut holders: BTreeMap<TableName, Option<TableName>> = BTreeMap::new();
         for (from, to) in pairs {

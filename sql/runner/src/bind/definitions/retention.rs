@@ -13,10 +13,23 @@ use twofold_proto::{catalog::TableDef, schema::Schema};
 use super::{define::find_column, partition_values::key_column};
 use crate::{
     bind::{Binder, TableName, expressions::names::Names, tree::BoundTable},
-    parse::{expiry::Expiry, logical_partitions::LogicalPartitions, parse_expression},
+    parse::{
+        expiry::Expiry,
+        logical_partitions::{LogicalPartitions, PartitionChange},
+        parse_expression,
+    },
     privilege::Privilege,
     rewrite::local_time::localized,
 };
+
+/// What a statement says about the partitions and the TTL of its table.
+#[derive(Default)]
+pub(super) struct Retention<'c> {
+    pub partitions: Option<&'c PartitionChange>,
+    pub removes_partitioning: bool,
+    /// `Some(None)` for REMOVE TTL.
+    pub expiry: Option<Option<Expiry>>,
+}
 
 pub(in crate::bind) fn error<T>(code: Code, text: impl Into<String>) -> Result<T, SqlError> {
     Err(SqlError::new(code, text))
@@ -38,14 +51,11 @@ impl Binder<'_> {
         name: &TableName,
         new: &mut TableDef,
         old: Option<&TableDef>,
-        removes_partitioning: bool,
+        clauses: &Retention<'_>,
     ) -> Result<(), SqlError> {
-        let clauses = &self.parsed.mysql;
-        let kept = old
-            .and_then(|old| old.partitioning.as_deref())
-            .filter(|_| !removes_partitioning && self.parsed.partition_by.is_none());
+        let kept = old.and_then(|old| old.partitioning.as_deref()).filter(|_| !clauses.removes_partitioning);
         let kept = kept.map(LogicalPartitions::parse).transpose()?;
-        let partitions = match &clauses.partitions {
+        let partitions = match clauses.partitions {
             Some(change) => self.change_partitions(name, new, kept, change, old.is_some())?,
             None => kept,
         };
@@ -74,7 +84,7 @@ impl Binder<'_> {
             [partitions]
                 .into_iter()
                 .chain(partitions.subpartitions.as_deref())
-                .try_for_each(|level| self.check_keys(&table, level))?;
+                .try_for_each(|level| self.check_keys(&table, level, clauses.partitions.is_some()))?;
         }
         crate::bind::refuse([(
             (partitions.is_some() || expiry.is_some()) && self.has_temporary(name),
@@ -87,21 +97,26 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn check_keys(&self, table: &BoundTable, partitions: &LogicalPartitions) -> Result<(), SqlError> {
+    fn check_keys(
+        &self,
+        table: &BoundTable,
+        partitions: &LogicalPartitions,
+        is_changed: bool,
+    ) -> Result<(), SqlError> {
         for key in &partitions.keys {
             let label = key.trim_matches('`');
-            let unknown = || match &self.parsed.mysql.partitions {
-                None => SqlError::new(
+            let unknown = || match is_changed {
+                false => SqlError::new(
                     codes::PARTITION_COLUMN_NEEDED,
                     format!(
                         "The partitioning depends on '{label}', whose columns cannot be dropped or renamed"
                     ),
                 ),
-                Some(_) if partitions.has_columns => SqlError::new(
+                true if partitions.has_columns => SqlError::new(
                     codes::PARTITION_COLUMN_UNKNOWN,
                     format!("Field '{label}' in list of fields for partition function not found in table"),
                 ),
-                Some(_) => SqlError::new(
+                true => SqlError::new(
                     codes::UNKNOWN_COLUMN,
                     format!("Unknown column in partition function '{label}'"),
                 ),

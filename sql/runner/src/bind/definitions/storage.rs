@@ -1,9 +1,7 @@
 //! The options STORAGE and DURABILITY of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
 
-use sqlparser::ast;
 use twofold_expr::error::SqlError;
 use twofold_proto::{
-    Durability,
     catalog::{Purpose, TableDef},
     disk_table::Storage,
     format::ClusterVersion,
@@ -11,7 +9,7 @@ use twofold_proto::{
 
 use crate::{
     bind::{Binder, TableAlteration, TableName, refuse},
-    parse::{alter::Clause, column::Attribute, define::DURABILITY},
+    parse::{alter::Clause, ast},
 };
 
 impl Binder<'_> {
@@ -23,7 +21,7 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         refuse([(table.is_on_disk() && table.is_cache(), "eviction (EVICT_LRU) from a disk table")])?;
         for definition in definitions {
-            let name = &definition.name.value;
+            let name = &definition.name;
             let conflict = match column_storage(definition) {
                 Some(Storage::Disk) if !table.is_on_disk() => {
                     format!("STORAGE DISK for column `{name}` of a memory table: specify it for the table")
@@ -55,7 +53,9 @@ impl Binder<'_> {
         heads: &TableDef,
         clauses: &[Clause],
     ) -> Result<Option<Box<TableAlteration>>, SqlError> {
-        let is_shared = |clause: &Clause| sets_storage(clause) || sets_durability(clause);
+        let is_shared = |clause: &Clause| {
+            matches!(clause, Clause::Option(ast::TableOption::Storage(_) | ast::TableOption::Durability(_)))
+        };
         let pages = heads.redis_pages().filter(|_| clauses.iter().any(is_shared));
         let Some(pages) = pages.filter(|name| (self.tables)(name).is_some()) else { return Ok(None) };
         let applies =
@@ -65,45 +65,19 @@ impl Binder<'_> {
     }
 }
 
-/// The storage that a table option specifies. There are no tablespaces, so the name is ignored.
-pub(super) fn table_storage(option: &ast::TablespaceOption) -> Option<Storage> {
-    option.storage.as_ref().map(|storage| match storage {
-        ast::StorageType::Disk => Storage::Disk,
-        ast::StorageType::Memory => Storage::Memory,
-    })
-}
-
-/// The durability that a table option specifies. The inner `None` is DEFAULT.
-pub(super) fn table_durability(option: &ast::SqlOption) -> Option<Option<Durability>> {
-    match option {
-        ast::SqlOption::KeyValue { key, value } if key.value == DURABILITY => {
-            Some(value.to_string().parse().ok())
-        }
-        _ => None,
-    }
-}
-
 /// Refuses a durability for the pages of a Redis database alone, because commands follow that of its keys.
 pub(super) fn check_pages_follow(table: &TableDef, clauses: &[Clause]) -> Result<(), SqlError> {
     refuse([(
-        table.purpose == Purpose::RedisPages && clauses.iter().any(sets_durability),
+        table.purpose == Purpose::RedisPages
+            && clauses.iter().any(|clause| matches!(clause, Clause::Option(ast::TableOption::Durability(_)))),
         "DURABILITY for the pages of a Redis database: specify it for `redis.dbN`",
     )])
 }
 
-fn sets_durability(clause: &Clause) -> bool {
-    matches!(clause, Clause::Option(option) if table_durability(option).is_some())
-}
-
 /// The storage that a column's definition specifies.
 fn column_storage(definition: &ast::ColumnDef) -> Option<Storage> {
-    definition.options.iter().rev().find_map(|option| match Attribute::of(&option.option)? {
-        Attribute::Storage(storage) => storage,
+    definition.attributes.iter().rev().find_map(|attribute| match attribute {
+        ast::Attribute::Storage(storage) => Some(*storage),
         _ => None,
     })
-}
-
-fn sets_storage(clause: &Clause) -> bool {
-    let Clause::Option(option) = clause else { return false };
-    matches!(&**option, ast::SqlOption::TableSpace(option) if table_storage(option).is_some())
 }

@@ -8,7 +8,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use sqlparser::ast;
 use twofold_expr::{collation, expression::tree::Expr};
 use twofold_proto::sql_view::SqlView;
 
@@ -24,7 +23,7 @@ use crate::{
         tree::{Made, Source},
     },
     parse::{
-        Parsed,
+        Parsed, ast,
         view::{CheckOption, parse_query},
     },
     session::Session,
@@ -100,20 +99,16 @@ impl Binder<'_> {
         }
     }
 
-    pub(in crate::bind) fn note_object(&self, name: &ast::ObjectName) {
+    pub(in crate::bind) fn note_object(&self, name: &ast::Name) {
         let Some(meanings) = self.meanings() else { return };
-        let (database, table) =
-            match (crate::bind::identifiers(name).as_deref(), self.within.and_then(|within| within.database))
-            {
-                (Ok(&[database, table]), _) | (Ok(&[table]), Some(database)) => {
-                    (database.to_owned(), table.to_owned())
-                }
-                _ => return,
-            };
+        let (database, table) = match (&name.parts()[..], self.within.and_then(|within| within.database)) {
+            (&[database, table], _) | (&[table], Some(database)) => (database.to_owned(), table.to_owned()),
+            _ => return,
+        };
         meanings.borrow_mut().objects.insert(address(name), TableName { database, table });
     }
 
-    pub(in crate::bind) fn note_common_table(&self, table: &ast::Cte) {
+    pub(in crate::bind) fn note_common_table(&self, table: &ast::CommonTable) {
         self.meanings().map(|meanings| meanings.borrow_mut().common_tables.insert(address(table)));
     }
 
@@ -128,7 +123,7 @@ impl Binder<'_> {
 
     pub(in crate::bind) fn note_common_column(
         &self,
-        constraint: &ast::JoinConstraint,
+        constraint: &ast::JoinCondition,
         sources: &[Source],
         columns: [usize; 2],
     ) {
@@ -225,14 +220,10 @@ impl Binder<'_> {
 impl Meanings {
     #[cold]
     fn note_column(&mut self, expr: &ast::Expr, bound: &Expr, names: &Names<'_>) {
-        let written = match expr {
-            ast::Expr::Identifier(name) => name,
-            ast::Expr::CompoundIdentifier(parts) if let Some(name) = parts.last() => name,
-            _ => return,
-        };
+        let ast::Expr::Name(written) = expr else { return };
         // The result of a UNION has no name.
         let is_named = |(source, at): &(&Source, usize)| {
-            !source.alias.is_empty() && same_name(source.name(*at), &written.value)
+            !source.alias.is_empty() && same_name(source.name(*at), written.last())
         };
         let column = names.referenced(bound).filter(is_named).map(|(source, at)| ColumnName::new(source, at));
         self.columns.insert(address(expr), column);

@@ -1,6 +1,5 @@
 //! Statements about views: CREATE, ALTER, DROP and SHOW CREATE VIEW.
 
-use sqlparser::ast;
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
 
@@ -99,38 +98,13 @@ impl Binder<'_> {
         }
     }
 
-    /// DROP VIEW, and SHOW CREATE of a view; `None` for other statements.
-    pub(in crate::bind) fn view_statement(
-        &self,
-        statement: &ast::Statement,
-    ) -> Result<Option<Statement>, SqlError> {
-        use ast::{ShowCreateObject as Object, Statement as Ast};
-        match statement {
-            Ast::Drop { object_type: ast::ObjectType::View, if_exists, names, temporary: false, .. } => {
-                let names: Vec<_> = names.iter().map(|name| self.changed(name)).collect::<Result<_, _>>()?;
-                names.iter().try_for_each(|name| self.session.require_on_table(Privilege::Drop, name))?;
-                Ok(Some(Statement::Define(Box::new(Define::DropViews { names, if_exists: *if_exists }))))
-            }
-            Ast::ShowCreate { obj_type: kind @ (Object::View | Object::Table), obj_name } => {
-                let name = self.table_name(obj_name)?;
-                if *kind == Object::Table && self.stored_view(&name).is_none() {
-                    return Ok(None);
-                }
-                if *kind == Object::Table {
-                    self.require_any(Privileges::TABLE, "SHOW", &name)?;
-                }
-                self.require(Privilege::Select, &name)?;
-                let view = self.existing_view(&name)?;
-                self.require(Privilege::ShowView, &name)?;
-                let (statement, collation) = (self.show_create_view(&name, &view), view.collation.clone());
-                Ok(Some(Statement::Show(Box::new(Show::CreateView {
-                    name: name.table,
-                    statement,
-                    collation,
-                }))))
-            }
-            _ => Ok(None),
-        }
+    /// SHOW CREATE VIEW.
+    pub(in crate::bind) fn shown_view(&self, name: TableName) -> Result<Show, SqlError> {
+        self.require(Privilege::Select, &name)?;
+        let view = self.existing_view(&name)?;
+        self.require(Privilege::ShowView, &name)?;
+        let (statement, collation) = (self.show_create_view(&name, &view), view.collation.clone());
+        Ok(Show::CreateView { name: name.table, statement, collation })
     }
 
     /// A statement that recreates the view from the session's current database.

@@ -1,22 +1,20 @@
 //! Prints queries in MySQL's canonical form. It extends the [printer of expressions](super::check_text).
 
-use sqlparser::ast::{
-    self, BinaryOperator as Op, Expr as Ast, JoinConstraint, JoinOperator, SetExpr, UnaryOperator, Value,
-};
-use twofold_expr::{error::SqlError, types::SqlType};
+use twofold_expr::{error::SqlError, expression::Binary, types::SqlType};
 
 use super::{
-    check_text::{Printer, comparison, string, unnested},
+    check_text::{Printer, comparison},
     view_definition::{ColumnName, Meanings, address},
     view_statement::column_name,
 };
 use crate::{
-    bind::{
-        PRIMARY, TableName,
-        expressions::{data_type::cast_type, names::unwrapped},
-        queries::json_table,
+    bind::{PRIMARY, TableName, queries::json_table},
+    parse::{
+        Parsed, Syntax,
+        ast::{self, Body, Bound, Expr as Ast, JoinCondition, JoinKind, Literal, Prefix, SetOperation},
+        text::quoted,
+        type_name::TypeName,
     },
-    parse::{Parsed, Syntax, text::quoted},
 };
 
 /// Further functions that MySQL prints as a synonym.
@@ -70,61 +68,46 @@ fn joined<T>(items: impl IntoIterator<Item = T>, separator: &str, print: impl Fn
 }
 
 /// An alias with its column list.
-fn alias_text(alias: &ast::TableAlias) -> String {
-    let columns: Vec<String> = alias.columns.iter().map(|column| quoted(&column.name.value)).collect();
-    let name = quoted(&alias.name.value);
+fn alias_text(alias: &ast::Alias) -> String {
+    let columns: Vec<String> = alias.columns.iter().map(|column| quoted(column)).collect();
+    let name = quoted(&alias.name);
     if columns.is_empty() { name } else { format!("{name} ({})", columns.join(",")) }
-}
-
-fn is_bare(query: &ast::Query) -> bool {
-    query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none()
-}
-
-fn is_descending(key: &ast::OrderByExpr) -> bool {
-    key.options.sort == Some(ast::OrderBySort::Desc)
 }
 
 /// The index in the select list that a key of GROUP BY or ORDER BY specifies by number.
 fn position(key: &Ast) -> Option<usize> {
-    let Ast::Value(ast::ValueWithSpan { value: Value::Number(text, _), .. }) = unwrapped(key) else {
-        return None;
-    };
-    text.parse::<usize>().ok()?.checked_sub(1)
+    key.unwrapped().number()?.parse::<usize>().ok()?.checked_sub(1)
 }
 
-fn item_parts(item: &ast::SelectItem) -> Result<(&Ast, Option<&str>), SqlError> {
-    match item {
-        ast::SelectItem::UnnamedExpr(expr) => Ok((expr, None)),
-        ast::SelectItem::ExprWithAlias { expr, alias } => Ok((expr, Some(&alias.value))),
+/// The expression, the alias and the label of an item of a select list.
+fn item_at(select: &ast::Select, index: usize) -> Result<(&Ast, Option<&String>, &String), SqlError> {
+    match select.items.get(index) {
+        Some(ast::SelectItem::Expr { expr, alias, label }) => Ok((expr, alias.as_ref(), label)),
         _ => Err(unprintable()),
     }
 }
 
-/// The SELECT that names the columns of a query.
-fn first_select(mut body: &SetExpr) -> Result<&ast::Select, SqlError> {
-    loop {
-        body = match body {
-            SetExpr::Select(select) => return Ok(select),
-            SetExpr::Query(query) => &query.body,
-            SetExpr::SetOperation { left, .. } => left,
-            _ => return Err(unprintable()),
-        };
-    }
+fn label(select: &ast::Select, index: usize, labels: Labels<'_>) -> Result<Option<String>, SqlError> {
+    let (_, alias, label) = item_at(select, index)?;
+    Ok(match (labels, alias) {
+        (Labels::These(labels), _) => Some(labels.get(index).ok_or_else(unprintable)?.clone()),
+        (Labels::All, None) => Some(column_name(label.clone(), index + 1)),
+        (_, alias) => alias.cloned(),
+    })
 }
 
 /// An expression without the NOTs before it, and whether it is negated in the end.
 fn without_not(mut expr: &Ast, mut negated: bool) -> (&Ast, bool) {
-    while let Ast::UnaryOp { op: UnaryOperator::Not | UnaryOperator::BangNot, expr: inner } = unnested(expr) {
+    while let Ast::Unary(Prefix::Not, inner) = expr.unnested() {
         (expr, negated) = (inner, !negated);
     }
-    (unnested(expr), negated)
+    (expr.unnested(), negated)
 }
 
 impl ViewText<'_> {
     /// The query with these labels; `None` if it has a part that cannot be printed.
     pub fn print(self, labels: &[String]) -> Option<String> {
-        let Syntax::Tree(statement) = &self.parsed.statement else { return None };
-        let ast::Statement::Query(query) = &**statement else { return None };
+        let Syntax::Query(query) = &self.parsed.statement else { return None };
         Printer::of_view(self).query(query, Labels::These(labels)).ok()
     }
 
@@ -141,26 +124,23 @@ impl ViewText<'_> {
 
     /// A name in an expression.
     fn reference(self, expr: &Ast) -> Text {
-        match (self.meanings.columns.get(&address(expr)), expr) {
-            (_, Ast::Identifier(text)) if text.quote_style == Some('"') => Ok(string(&text.value)),
+        match (self.meanings.columns.get(&address(expr)), expr.word()) {
             (Some(Some(column)), _) => Ok(self.column(column)),
-            (Some(None), Ast::Identifier(label)) => Ok(quoted(&label.value)),
+            (Some(None), Some(label)) => Ok(quoted(label)),
             _ => Err(unprintable()),
         }
     }
 
-    fn label(
-        self,
-        select: &ast::Select,
-        index: usize,
-        labels: Labels<'_>,
-    ) -> Result<Option<String>, SqlError> {
-        let (expr, alias) = item_parts(select.projection.get(index).ok_or_else(unprintable)?)?;
-        Ok(match (labels, alias) {
-            (Labels::These(labels), _) => Some(labels.get(index).ok_or_else(unprintable)?.clone()),
-            (_, Some(alias)) => Some(alias.to_owned()),
-            (Labels::All, None) => Some(column_name(self.parsed.label(select, index, expr), index + 1)),
-            (Labels::Aliases, None) => None,
+    /// The type of a cast, if views print it otherwise than it is written.
+    pub(super) fn cast_target(self, to: &TypeName) -> Option<String> {
+        Some(match to.cast_type().ok()? {
+            SqlType::BIGINT => "signed".into(),
+            SqlType::UNSIGNED => "unsigned".into(),
+            SqlType::Varbinary(u32::MAX) => "char charset binary".into(),
+            SqlType::Varbinary(length) => format!("char({length}) charset binary"),
+            decimal @ SqlType::Decimal { .. } => decimal.to_string(),
+            SqlType::Varchar(_) if !self.has_default_collation => to.to_string(),
+            _ => return None,
         })
     }
 }
@@ -172,50 +152,49 @@ impl<'a> Printer<'a> {
 
     fn query(&mut self, query: &ast::Query, labels: Labels<'_>) -> Text {
         let (mut text, used) = (String::new(), &self.view()?.meanings.common_tables);
-        let is_used = |table: &&ast::Cte| used.contains(&address(*table));
-        if let Some(with) =
-            query.with.as_ref().filter(|with| with.cte_tables.iter().any(|table| is_used(&table)))
+        let is_used = |table: &&ast::CommonTable| used.contains(&address(*table));
+        if let Some(with) = query.with.as_ref().filter(|with| with.tables.iter().any(|table| is_used(&table)))
         {
-            let tables = joined(with.cte_tables.iter().filter(is_used), ", ", |table| {
+            let tables = joined(with.tables.iter().filter(is_used), ", ", |table| {
                 Ok(format!("{} as ({})", alias_text(&table.alias), self.query(&table.query, Labels::All)?))
             })?;
-            text = format!("with {}{tables} ", if with.recursive { "recursive " } else { "" });
+            text = format!("with {}{tables} ", if with.is_recursive { "recursive " } else { "" });
         }
-        text += &match &*query.body {
-            SetExpr::Select(select) => self.select(select, labels)?,
-            SetExpr::Query(inner) if is_bare(query) => self.query(inner, labels)?,
-            SetExpr::Query(inner) => format!("({})", self.query(inner, labels)?),
+        text += &match &query.body {
+            Body::Select(select) => self.select(select, labels)?,
+            Body::Query(inner) if query.is_bare() => self.query(inner, labels)?,
+            Body::Query(inner) => format!("({})", self.query(inner, labels)?),
             chain => self.set_operations(chain, labels)?,
         };
-        if let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), .. }) = &query.order_by {
-            let keys = joined(keys, ",", |key| {
-                let printed = match (&*query.body, position(&key.expr)) {
-                    (SetExpr::Select(select), _) => self.key(&key.expr, select)?,
+        if !query.order_by.is_empty() {
+            let keys = joined(&query.order_by, ",", |key| {
+                let printed = match (&query.body, position(&key.expr)) {
+                    (Body::Select(select), _) => self.key(&key.expr, select)?,
                     (body, Some(index)) => {
                         let labels = if let Labels::Aliases = labels { Labels::All } else { labels };
-                        quoted(&self.view()?.label(first_select(body)?, index, labels)?.unwrap_or_default())
+                        quoted(
+                            &label(body.first_select().ok_or_else(unprintable)?, index, labels)?
+                                .unwrap_or_default(),
+                        )
                     }
                     (_, None) => self.item(&key.expr)?,
                 };
-                Ok(printed + if is_descending(key) { " desc" } else { "" })
+                Ok(printed + if key.is_descending { " desc" } else { "" })
             })?;
             text += &format!(" order by {keys}");
         }
-        let (limit, offset) = match &query.limit_clause {
-            None => return Ok(text),
-            Some(ast::LimitClause::OffsetCommaLimit { offset, limit }) => (limit, Some(offset)),
-            Some(ast::LimitClause::LimitOffset { limit, offset, .. }) => {
-                (limit.as_ref().ok_or_else(unprintable)?, offset.as_ref().map(|offset| &offset.value))
-            }
-        };
-        Ok(format!("{text} limit {}", self.list(offset.into_iter().chain([limit]))?))
+        match (&query.limit, &query.offset) {
+            (None, None) => Ok(text),
+            (None, Some(_)) => Err(unprintable()),
+            (Some(limit), offset) => Ok(format!("{text} limit {}", self.list(offset.iter().chain([limit]))?)),
+        }
     }
 
     /// A chain is as deep as it is long, so this does not recurse along it.
-    fn set_operations(&mut self, mut body: &SetExpr, labels: Labels<'_>) -> Text {
+    fn set_operations(&mut self, mut body: &Body, labels: Labels<'_>) -> Text {
         let mut later = Vec::new();
-        while let SetExpr::SetOperation { left, op, set_quantifier, right } = body {
-            later.push((op, *set_quantifier == ast::SetQuantifier::All, right));
+        while let Body::SetOperation { left, operation, is_all, right } = body {
+            later.push((operation, *is_all, right));
             body = left;
         }
         if later.is_empty() {
@@ -227,61 +206,62 @@ impl<'a> Printer<'a> {
             if previous.replace(op).is_some_and(|previous| previous != op) {
                 text = format!("({text})");
             }
-            let (op, all) = (op.to_string().to_lowercase(), if is_all { " all" } else { "" });
+            let op = match op {
+                SetOperation::Union => "union",
+                SetOperation::Intersect => "intersect",
+                SetOperation::Except => "except",
+            };
+            let all = if is_all { " all" } else { "" };
             text += &format!(" {op}{all} {}", self.set_operand(operand, labels)?);
         }
         Ok(text)
     }
 
-    fn set_operand(&mut self, operand: &SetExpr, labels: Labels<'_>) -> Text {
+    fn set_operand(&mut self, operand: &Body, labels: Labels<'_>) -> Text {
         match operand {
-            SetExpr::Select(select) => self.select(select, labels),
-            SetExpr::Query(query) if is_bare(query) => self.set_operand(&query.body, labels),
-            SetExpr::Query(query) => Ok(format!("({})", self.query(query, labels)?)),
+            Body::Select(select) => self.select(select, labels),
+            Body::Query(query) if query.is_bare() => self.set_operand(&query.body, labels),
+            Body::Query(query) => Ok(format!("({})", self.query(query, labels)?)),
             chain => Ok(format!("({})", self.set_operations(chain, labels)?)),
         }
     }
 
     fn select(&mut self, select: &ast::Select, labels: Labels<'_>) -> Text {
-        let view = self.view()?;
-        let items = joined(select.projection.iter().enumerate(), ",", |(index, item)| {
-            let label = view.label(select, index, labels)?.map(|label| format!(" AS {}", quoted(&label)));
-            Ok(self.item(item_parts(item)?.0)? + &label.unwrap_or_default())
+        let items = joined(0..select.items.len(), ",", |index| {
+            let label = label(select, index, labels)?.map(|label| format!(" AS {}", quoted(&label)));
+            Ok(self.item(item_at(select, index)?.0)? + &label.unwrap_or_default())
         })?;
         self.select_of(select, &items)
     }
 
     /// A SELECT with this select list.
     fn select_of(&mut self, select: &ast::Select, items: &str) -> Text {
-        let is_straight = select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.straight_join);
-        let straight = if is_straight { "straight_join " } else { "" };
-        let distinct = if select.distinct == Some(ast::Distinct::Distinct) { "distinct " } else { "" };
+        let straight = if select.is_straight { "straight_join " } else { "" };
+        let distinct = if select.is_distinct { "distinct " } else { "" };
         let mut text = format!("select {straight}{distinct}{items}");
-        let is_dual = |from: &ast::TableWithJoins| {
+        let is_dual = |from: &ast::Tables| {
             from.joins.is_empty()
-                && matches!(&from.relation, ast::TableFactor::Table { name, .. } if name.to_string().eq_ignore_ascii_case("dual"))
+                && matches!(&from.first, ast::Table::Named(table) if table.name.is_keyword("dual"))
         };
         if !select.from.iter().all(is_dual) {
             text += &format!(" from {}", self.tables(&select.from, self.view()?.style != Style::Definition)?);
-        } else if select.selection.is_some() {
+        } else if select.filter.is_some() {
             text += " from DUAL ";
         }
-        if let Some(condition) = &select.selection {
+        if let Some(condition) = &select.filter {
             text += &format!(" where {}", self.filter(condition, false)?);
         }
-        if let ast::GroupByExpr::Expressions(keys, modifiers) = &select.group_by
-            && !keys.is_empty()
-        {
-            let rollup = if modifiers.is_empty() { "" } else { " with rollup" };
-            text += &format!(" group by {}{rollup}", joined(keys, ",", |key| self.key(key, select))?);
+        if !select.group_by.is_empty() {
+            let rollup = if select.is_rollup { " with rollup" } else { "" };
+            text +=
+                &format!(" group by {}{rollup}", joined(&select.group_by, ",", |key| self.key(key, select))?);
         }
         if let Some(condition) = &select.having {
             text += &format!(" having {}", self.filter(condition, false)?);
         }
-        if !select.named_window.is_empty() {
-            let windows = joined(&select.named_window, ", ", |ast::NamedWindowDefinition(name, window)| {
-                let ast::NamedWindowExpr::WindowSpec(window) = window else { return Err(unprintable()) };
-                Ok(format!("{} AS {}", quoted(&name.value), self.window(window)?))
+        if !select.windows.is_empty() {
+            let windows = joined(&select.windows, ", ", |(name, window)| {
+                Ok(format!("{} AS {}", quoted(name), self.window(window)?))
             })?;
             text += &format!(" window {windows}");
         }
@@ -291,31 +271,32 @@ impl<'a> Printer<'a> {
     /// A key of GROUP BY or ORDER BY. A position becomes the expression there, unless a copy of that would mean something else.
     fn key(&mut self, key: &Ast, select: &ast::Select) -> Text {
         let Some(index) = position(key) else { return self.item(key) };
-        let (expr, _) = item_parts(select.projection.get(index).ok_or_else(unprintable)?)?;
+        let (expr, ..) = item_at(select, index)?;
         let text = self.item(expr)?;
         let may_vary = ["rand(", "random_bytes(", "sysdate(", "uuid(", "uuid_short(", "`("]
             .iter()
             .any(|call| text.contains(call));
-        Ok(if may_vary || matches!(unwrapped(expr), Ast::Value(_)) { (index + 1).to_string() } else { text })
+        Ok(if may_vary || matches!(expr.unwrapped(), Ast::Literal(_)) {
+            (index + 1).to_string()
+        } else {
+            text
+        })
     }
 
     /// Tables that are separated by commas. `is_nested` puts each of their joins in parentheses.
-    fn tables(&mut self, list: &[ast::TableWithJoins], is_nested: bool) -> Text {
+    fn tables(&mut self, list: &[ast::Tables], is_nested: bool) -> Text {
         let mut parts = Vec::new();
         for tables in list {
-            let mut left = self.table(&tables.relation)?;
+            let mut left = self.table(&tables.first)?;
             for join in &tables.joins {
-                let right = self.table(&join.relation)?;
-                let (first, word, second, constraint) = match &join.join_operator {
-                    JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
-                        (left, "join", right, on)
-                    }
-                    JoinOperator::StraightJoin(on) => (left, "straight_join", right, on),
-                    JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (left, "left join", right, on),
-                    JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (right, "left join", left, on),
-                    _ => return Err(unprintable()),
+                let right = self.table(&join.table)?;
+                let (first, word, second) = match join.kind {
+                    JoinKind::Inner => (left, "join", right),
+                    JoinKind::Straight => (left, "straight_join", right),
+                    JoinKind::Left => (left, "left join", right),
+                    JoinKind::Right => (right, "left join", left),
                 };
-                left = format!("({first} {word} {second}{})", self.join_condition(constraint)?);
+                left = format!("({first} {word} {second}{})", self.join_condition(&join.condition)?);
             }
             parts.push(left);
         }
@@ -325,12 +306,12 @@ impl<'a> Printer<'a> {
         parts.into_iter().reduce(join).ok_or_else(unprintable)
     }
 
-    fn join_condition(&mut self, constraint: &JoinConstraint) -> Text {
+    fn join_condition(&mut self, constraint: &JoinCondition) -> Text {
         let view = self.view()?;
         let condition = match constraint {
-            JoinConstraint::None => return Ok(String::new()),
-            JoinConstraint::On(condition) => self.filter(condition, false)?,
-            JoinConstraint::Using(_) | JoinConstraint::Natural => {
+            JoinCondition::None => return Ok(String::new()),
+            JoinCondition::On(condition) => self.filter(condition, false)?,
+            JoinCondition::Using(_) | JoinCondition::Natural => {
                 let pairs = view.meanings.common_columns.get(&address(constraint)).ok_or_else(unprintable)?;
                 let all = joined(pairs.values(), " and ", |[left, right]| {
                     Ok(format!("({} = {})", view.column(left), view.column(right)))
@@ -341,49 +322,36 @@ impl<'a> Printer<'a> {
         Ok(format!(" on({condition})"))
     }
 
-    fn table(&mut self, table: &ast::TableFactor) -> Text {
+    fn table(&mut self, table: &ast::Table) -> Text {
         let view = self.view()?;
         match table {
-            ast::TableFactor::NestedJoin { table_with_joins, alias: None } => {
-                self.tables(std::slice::from_ref(table_with_joins), true)
+            ast::Table::Joined(tables) => self.tables(std::slice::from_ref(tables), true),
+            ast::Table::Derived { is_lateral, query, alias: Some(alias) } => {
+                let lateral = if *is_lateral { "lateral " } else { "" };
+                Ok(format!("{lateral}({}) {}", self.query(query, Labels::All)?, alias_text(alias)))
             }
-            ast::TableFactor::Derived { lateral, subquery, alias: Some(alias), .. } => {
-                let lateral = if *lateral { "lateral " } else { "" };
-                Ok(format!("{lateral}({}) {}", self.query(subquery, Labels::All)?, alias_text(alias)))
+            ast::Table::Json(json) if let Some(alias) = &json.alias => {
+                let columns = json_table::rows_text(&json.rows, view)?;
+                Ok(format!("json_table({}, {columns}) {}", self.value(&json.document)?, alias_text(alias)))
             }
-            ast::TableFactor::JsonTable { json_expr, json_path, columns, alias: Some(alias) } => {
-                let columns = json_table::columns_text(json_path, columns, view)?;
-                Ok(format!("json_table({}, {columns}) {}", self.value(json_expr)?, alias_text(alias)))
-            }
-            ast::TableFactor::Table { name, alias, index_hints, partitions, .. } => {
-                let (database, own) =
-                    match (view.meanings.objects.get(&address(name)), &crate::bind::identifiers(name)?[..]) {
-                        (Some(TableName { database, table }), _) => (Some(&**database), &**table),
-                        (None, [common_table]) => (None, *common_table),
-                        _ => return Err(unprintable()),
-                    };
+            ast::Table::Named(ast::NamedTable { name, partitions, alias, hints }) => {
+                let (database, own) = match view.meanings.objects.get(&address(name)) {
+                    Some(TableName { database, table }) => (Some(&**database), &**table),
+                    None => (None, name.single().ok_or_else(unprintable)?),
+                };
                 let mut text = view.qualified(database, own);
                 if !partitions.is_empty() {
-                    text +=
-                        &format!(" PARTITION ({})", joined(partitions, ",", |name| Ok(quoted(&name.value)))?);
+                    text += &format!(" PARTITION ({})", joined(partitions, ",", |name| Ok(quoted(name)))?);
                 }
-                if let Some(alias) = alias.as_ref().filter(|alias| alias.name.value != own) {
+                if let Some(alias) = alias.as_ref().filter(|alias| alias.name != own) {
                     text += &format!(" {}", alias_text(alias));
                 }
-                for hint in index_hints {
-                    let names = joined(&hint.index_names, ",", |index| {
-                        Ok(if index.value.eq_ignore_ascii_case(PRIMARY) {
-                            PRIMARY.into()
-                        } else {
-                            quoted(&index.value)
-                        })
+                for hint in hints {
+                    let names = joined(&hint.indexes, ",", |index| {
+                        Ok(if index.eq_ignore_ascii_case(PRIMARY) { PRIMARY.into() } else { quoted(index) })
                     })?;
-                    let purpose = hint
-                        .for_clause
-                        .as_ref()
-                        .filter(|purpose| **purpose != ast::TableIndexHintForClause::Join);
-                    let purpose = purpose.map_or_else(String::new, |purpose| format!("FOR {purpose} "));
-                    text += &format!(" {} INDEX {purpose}({names})", hint.hint_type);
+                    let purpose = hint.purpose.map_or_else(String::new, |purpose| format!("FOR {purpose} "));
+                    text += &format!(" {} INDEX {purpose}({names})", hint.kind.keyword());
                 }
                 Ok(text)
             }
@@ -394,23 +362,28 @@ impl<'a> Printer<'a> {
     /// A condition of which it matters only whether it is true.
     fn filter(&mut self, expr: &Ast, negated: bool) -> Text {
         let (expr, negated) = without_not(expr, negated);
-        let is_and = |op: &Op, negated: bool| (*op == Op::And) != negated;
+        let is_and = |chain: &Ast, negated: bool| matches!(chain, Ast::All(_)) != negated;
         match expr {
-            Ast::BinaryOp { op: op @ (Op::And | Op::Or), .. } => {
-                let (mut pending, mut parts, all) = (vec![(expr, negated)], Vec::new(), is_and(op, negated));
+            Ast::All(_) | Ast::Any(_) => {
+                let (mut pending, mut parts, all) =
+                    (vec![(expr, negated)], Vec::new(), is_and(expr, negated));
                 while let Some((expr, negated)) = pending.pop() {
                     match without_not(expr, negated) {
-                        (Ast::BinaryOp { left, op: op @ (Op::And | Op::Or), right }, negated)
-                            if is_and(op, negated) == all =>
+                        (chain @ (Ast::All(list) | Ast::Any(list)), negated)
+                            if is_and(chain, negated) == all =>
                         {
-                            pending.extend([(&**right, negated), (&**left, negated)])
+                            pending.extend(list.iter().rev().map(|part| (part, negated)))
                         }
                         (part, negated) => parts.push(self.filter(part, negated)?),
                     }
                 }
                 Ok(format!("({})", parts.join(if all { " and " } else { " or " })))
             }
-            Ast::IsFalse(of) if !negated && let Some(text) = self.subquery_test(of, true, true)? => Ok(text),
+            Ast::Is { of, truth: Some(false), negated: false }
+                if !negated && let Some(text) = self.subquery_test(of, true, true)? =>
+            {
+                Ok(text)
+            }
             _ if let Some(text) = self.subquery_test(expr, negated, true)? => Ok(text),
             _ => self.condition(expr, negated),
         }
@@ -430,21 +403,18 @@ impl<'a> Printer<'a> {
     ) -> Result<Option<String>, SqlError> {
         let (expr, negated) = without_not(expr, negated);
         let (left, op, is_all, query) = match expr {
-            Ast::Exists { subquery, negated: own } => {
+            Ast::Exists(subquery) => {
                 let text = format!("exists({})", self.existing(subquery)?);
-                return Ok(Some(match (*own != negated, is_filter) {
+                return Ok(Some(match (negated, is_filter) {
                     (false, _) => text,
                     (true, true) => text + " is false",
                     (true, false) => format!("(not {text})"),
                 }));
             }
-            Ast::InSubquery { expr, subquery, negated: own } => {
-                (expr, if *own { &Op::NotEq } else { &Op::Eq }, *own, subquery)
+            Ast::InQuery { of, query, negated: own } => {
+                (of, if *own { Binary::NotEqual } else { Binary::Equal }, *own, query)
             }
-            Ast::AnyOp { left, compare_op, right, .. } | Ast::AllOp { left, compare_op, right } => {
-                let Ast::Subquery(query) = &**right else { return Err(unprintable()) };
-                (left, compare_op, matches!(expr, Ast::AllOp { .. }), query)
-            }
+            Ast::Quantified { of, operator, is_all, query } => (of, *operator, *is_all, query),
             _ => return Ok(None),
         };
         let op = comparison(op).ok_or_else(unprintable)?[usize::from(negated)];
@@ -459,15 +429,14 @@ impl<'a> Printer<'a> {
 
     /// The query of EXISTS. MySQL prints `*` as 1; here it has been replaced by its columns.
     fn existing(&mut self, query: &ast::Query) -> Text {
-        let is_column =
-            |item: &ast::SelectItem| matches!(item, ast::SelectItem::UnnamedExpr(Ast::CompoundIdentifier(_)));
-        match &*query.body {
-            SetExpr::Select(select)
-                if is_bare(query)
-                    && select.projection.len() > 1
-                    && select.projection.iter().all(is_column)
+        let is_column = |item: &ast::SelectItem| matches!(item, ast::SelectItem::Expr { expr: Ast::Name(name), alias: None, .. } if name.0.len() > 1);
+        match &query.body {
+            Body::Select(select)
+                if query.is_bare()
+                    && select.items.len() > 1
+                    && select.items.iter().all(is_column)
                     && select.having.is_none()
-                    && matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, _) if keys.is_empty()) =>
+                    && select.group_by.is_empty() =>
             {
                 self.select_of(select, "1")
             }
@@ -475,33 +444,32 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn window(&mut self, window: &ast::WindowSpec) -> Text {
-        let mut text = window.window_name.as_ref().map_or_else(String::new, |name| quoted(&name.value) + " ");
+    fn window(&mut self, window: &ast::Window) -> Text {
+        let mut text = window.base.as_ref().map_or_else(String::new, |name| quoted(name) + " ");
         if !window.partition_by.is_empty() {
             text += &format!("PARTITION BY {} ", self.list(&window.partition_by)?);
         }
         if !window.order_by.is_empty() {
             text += &format!("ORDER BY {} ", self.sort_keys(&window.order_by, ["", " desc"])?);
         }
-        if let Some(frame) = &window.window_frame {
-            use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
-            let bounds = joined(
-                [&frame.start_bound, frame.end_bound.as_ref().unwrap_or(&CurrentRow)],
-                " AND ",
-                |bound| match bound {
-                    Preceding(Some(distance)) => Ok(self.value(distance)? + " PRECEDING"),
-                    Following(Some(distance)) => Ok(self.value(distance)? + " FOLLOWING"),
-                    other => Ok(other.to_string()),
-                },
-            )?;
-            text += &format!("{} BETWEEN {bounds}", frame.units);
+        if let Some(frame) = &window.frame {
+            let bounds = joined([&frame.start, &frame.end], " AND ", |bound| {
+                let (distance, direction) = match bound {
+                    Bound::CurrentRow => return Ok("CURRENT ROW".into()),
+                    Bound::Preceding(distance) => (distance, " PRECEDING"),
+                    Bound::Following(distance) => (distance, " FOLLOWING"),
+                };
+                Ok(distance.as_ref().map_or(Ok("UNBOUNDED".into()), |distance| self.value(distance))?
+                    + direction)
+            })?;
+            text += &format!("{} BETWEEN {bounds}", if frame.counts_rows { "ROWS" } else { "RANGE" });
         }
         Ok(format!("({text}) "))
     }
 
     /// `directions` are the suffixes of an ascending and of a descending key.
-    fn sort_keys(&mut self, keys: &[ast::OrderByExpr], directions: [&str; 2]) -> Text {
-        joined(keys, ",", |key| Ok(self.value(&key.expr)? + directions[usize::from(is_descending(key))]))
+    fn sort_keys(&mut self, keys: &[ast::SortKey], directions: [&str; 2]) -> Text {
+        joined(keys, ",", |key| Ok(self.value(&key.expr)? + directions[usize::from(key.is_descending)]))
     }
 
     /// The operands that only queries have, or that they print differently; `None` for others.
@@ -509,56 +477,34 @@ impl<'a> Printer<'a> {
     pub(super) fn query_operand(&mut self, expr: &Ast) -> Result<Option<String>, SqlError> {
         let view = self.view()?;
         Ok(Some(match expr {
-            Ast::Identifier(_) | Ast::CompoundIdentifier(_) => view.reference(expr)?,
-            Ast::Value(value) => match &value.value {
-                Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => string(text),
-                Value::SingleQuotedByteStringLiteral(digits) if digits.is_empty() => "b''".into(),
-                Value::SingleQuotedByteStringLiteral(digits) => format!("0x{digits}"),
-                _ => return Ok(None),
-            },
+            Ast::Name(_) => view.reference(expr)?,
+            Ast::Literal(text @ Literal::Text(_)) => text.to_string(),
             Ast::Subquery(query) => format!("({})", self.query(query, Labels::Aliases)?),
-            Ast::BinaryOp { left, op: Op::Plus, right } if matches!(**left, Ast::Interval(_)) => {
+            Ast::Binary(left, Binary::Add, right) if matches!(**left, Ast::Interval(_)) => {
                 format!("({} + {})", self.value(right)?, self.value(left)?)
             }
-            Ast::Cast { expr, data_type, .. }
-            | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
-                let to = match cast_type(data_type) {
-                    Ok(SqlType::BIGINT) => "signed".into(),
-                    Ok(SqlType::UNSIGNED) => "unsigned".into(),
-                    Ok(SqlType::Varbinary(u32::MAX)) => "char charset binary".into(),
-                    Ok(SqlType::Varbinary(length)) => format!("char({length}) charset binary"),
-                    Ok(decimal @ SqlType::Decimal { .. }) => decimal.to_string(),
-                    Ok(SqlType::Varchar(_)) if !view.has_default_collation => {
-                        data_type.to_string().to_lowercase()
-                    }
-                    _ => return Ok(None),
-                };
-                format!("cast({} as {to})", self.value(expr)?)
-            }
-            Ast::Function(function) => return self.query_call(function),
+
+            Ast::Call(function) => return self.query_call(function),
             _ => return Ok(None),
         }))
     }
 
-    fn query_call(&mut self, function: &ast::Function) -> Result<Option<String>, SqlError> {
+    fn query_call(&mut self, function: &ast::Call) -> Result<Option<String>, SqlError> {
         let view = self.view()?;
-        let ast::FunctionArguments::List(list) = &function.args else { return Ok(None) };
+
         let written = function.name.to_string().to_lowercase();
         let stored = view.meanings.objects.get(&address(&function.name));
-        if stored.is_none() && !Self::prints_call(&written, function, list) {
+        if stored.is_none() && !Self::prints_call(&written, function) {
             return Ok(None);
         }
         let mut arguments = Vec::new();
-        for argument in &list.args {
+        for argument in &function.arguments {
             arguments.push(match argument {
-                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard) => "0".into(),
-                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(unit))
-                    if written == "timestampadd" && arguments.is_empty() =>
-                {
-                    unit.to_string().to_lowercase().trim_start_matches("sql_tsi_").to_owned()
+                Ast::Star => "0".into(),
+                Ast::Name(unit) if written == "timestampadd" && arguments.is_empty() => {
+                    unit.last().to_lowercase().trim_start_matches("sql_tsi_").to_owned()
                 }
-                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => self.value(argument)?,
-                _ => return Err(unprintable()),
+                _ => self.value(argument)?,
             });
         }
         if let Some(TableName { database, table: name }) = stored {
@@ -581,12 +527,12 @@ impl<'a> Printer<'a> {
             ("instr", [text, part]) => format!("locate({part},{text})"),
             ("round" | "week" | "yearweek", [of]) => format!("{written}({of},0)"),
             ("weekofyear", [of]) => format!("week({of},3)"),
-            _ => self.aggregate(&written, arguments.join(","), function, list)?,
+            _ => self.aggregate(&written, arguments.join(","), function)?,
         }))
     }
 
     /// Whether [`Printer::query_call`] is responsible for a built-in function.
-    fn prints_call(name: &str, function: &ast::Function, list: &ast::FunctionArgumentList) -> bool {
+    fn prints_call(name: &str, function: &ast::Call) -> bool {
         const REWRITTEN: [&str; 14] = [
             "adddate",
             "count",
@@ -604,43 +550,30 @@ impl<'a> Printer<'a> {
             "yearweek",
         ];
         function.over.is_some()
-            || list.duplicate_treatment.is_some()
-            || !list.clauses.is_empty()
+            || function.distinct.is_some()
+            || function.has_clauses()
             || REWRITTEN.contains(&name)
             || SYNONYMS.iter().any(|(known, _)| *known == name)
     }
 
     /// A call that can have DISTINCT, the clauses of GROUP_CONCAT, or a window.
-    fn aggregate(
-        &mut self,
-        name: &str,
-        mut inside: String,
-        function: &ast::Function,
-        list: &ast::FunctionArgumentList,
-    ) -> Text {
-        if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) {
+    fn aggregate(&mut self, name: &str, mut inside: String, function: &ast::Call) -> Text {
+        if function.is_distinct() {
             inside.insert_str(0, "distinct ");
         }
-        let mut separator = (name == "group_concat").then(|| ",".to_owned());
-        for clause in &list.clauses {
-            match clause {
-                ast::FunctionArgumentClause::OrderBy(keys) => {
-                    inside += &format!(" order by {}", self.sort_keys(keys, [" ASC", " DESC"])?)
-                }
-                ast::FunctionArgumentClause::Separator(ast::ValueWithSpan {
-                    value: Value::SingleQuotedString(text) | Value::DoubleQuotedString(text),
-                    ..
-                }) => separator = Some(text.clone()),
-                _ => return Err(unprintable()),
-            }
+        if !function.order_by.is_empty() {
+            inside += &format!(" order by {}", self.sort_keys(&function.order_by, [" ASC", " DESC"])?);
         }
-        if let Some(separator) = separator {
-            inside += &format!(" separator {}", string(&separator));
+        match &function.separator {
+            Some(text @ Literal::Text(_)) => inside += &format!(" separator {text}"),
+            Some(_) => return Err(unprintable()),
+            None if name == "group_concat" => inside += " separator ','",
+            None => {}
         }
         let over = match &function.over {
             None => String::new(),
-            Some(ast::WindowType::NamedWindow(window)) => format!(" OVER {}", quoted(&window.value)),
-            Some(ast::WindowType::WindowSpec(window)) => format!(" OVER {}", self.window(window)?),
+            Some(ast::Over::Named(window)) => format!(" OVER {}", quoted(window)),
+            Some(ast::Over::Window(window)) => format!(" OVER {}", self.window(window)?),
         };
         let name = SYNONYMS.iter().find(|(known, _)| *known == name).map_or(name, |(_, printed)| printed);
         Ok(format!("{name}({inside}){over}"))

@@ -1,6 +1,5 @@
 //! Aggregates, GROUPING() and ANY_VALUE().
 
-use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause};
 use twofold_expr::{
     aggregate::AggregateKind,
     error::{SqlError, codes},
@@ -13,9 +12,12 @@ use twofold_expr::{
 use twofold_proto::collation::Collation;
 
 use super::names::{AGGREGATES, GROUPINGS, Names, ORDER_BY};
-use crate::bind::{
-    Binder, constant, syntax_error,
-    tree::{Given, Output},
+use crate::{
+    bind::{
+        Binder, constant, syntax_error,
+        tree::{Given, Output},
+    },
+    parse::ast,
 };
 
 /// The most arguments of GROUPING(). Each is a bit of its result, which is a BIGINT.
@@ -35,7 +37,7 @@ impl Binder<'_> {
     pub(super) fn aggregate_call(
         &self,
         kind: AggregateKind,
-        call: &ast::FunctionArgumentList,
+        call: &ast::Call,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         self.aggregated(names, |names| self.aggregate(kind, call, names))
@@ -81,20 +83,18 @@ impl Binder<'_> {
     pub(in crate::bind) fn aggregate(
         &self,
         kind: AggregateKind,
-        call: &ast::FunctionArgumentList,
+        call: &ast::Call,
         names: &Names<'_>,
     ) -> Result<Aggregate, SqlError> {
         use AggregateKind::*;
-        let distinct = call.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
+        let distinct = call.is_distinct();
         let wrong = || syntax_error(format_args!("wrong arguments of {}()", kind.name()));
         if distinct && !matches!(kind, Count | Sum | Avg | Min | Max | GroupConcat)
-            || kind != GroupConcat && !call.clauses.is_empty()
+            || kind != GroupConcat && call.has_clauses()
         {
             return Err(wrong());
         }
-        if let (Count, false, [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]) =
-            (kind, distinct, &call.args[..])
-        {
+        if let (Count, false, [ast::Expr::Star]) = (kind, distinct, &call.arguments[..]) {
             return Ok(Aggregate {
                 kind,
                 argument: None,
@@ -103,14 +103,14 @@ impl Binder<'_> {
                 concat: None,
             });
         }
-        let operand = |argument: &FunctionArg| match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => self.expr(expr, names),
-            _ => Err(wrong()),
-        };
-        let mut operands = call.args.iter().map(operand).collect::<Result<Vec<Expr>, SqlError>>()?;
+        let mut operands = call
+            .arguments
+            .iter()
+            .map(|argument| self.expr(argument, names))
+            .collect::<Result<Vec<Expr>, SqlError>>()?;
         let (argument, concat) = match (kind, operands.len()) {
             (GroupConcat, 1..) => {
-                let concat = self.concat_options(&operands, distinct, &call.clauses, names)?;
+                let concat = self.concat_options(&operands, call, names)?;
                 (self.call(Function::Concat, operands, names)?, Some(Box::new(concat)))
             }
             (Avg, 1) => (self.dividend(converted(kind, distinct, operands.remove(0), names)), None),
@@ -148,44 +148,37 @@ impl Binder<'_> {
     fn concat_options(
         &self,
         operands: &[Expr],
-        distinct: bool,
-        clauses: &[FunctionArgumentClause],
+        call: &ast::Call,
         names: &Names<'_>,
     ) -> Result<Concat, SqlError> {
         // The plan depends on a session variable.
         self.volatile.set(true);
         let max_bytes = self.session.group_concat_bytes_max();
         let mut concat = Concat { order: Vec::new(), separator: b",".to_vec(), max_bytes, parts: Vec::new() };
-        if distinct {
+        if call.is_distinct() {
             for operand in operands {
                 self.copied(operand)?;
                 concat.parts.push(self.key(operand.clone(), names)?);
             }
         }
-        for clause in clauses {
-            match clause {
-                FunctionArgumentClause::OrderBy(list) => {
-                    // A position refers to an operand.
-                    let item = |expr: &Expr| {
-                        let derivation = names.derivation(expr)?;
-                        Ok(Output { name: String::new(), expr: expr.clone(), column: None, derivation })
-                    };
-                    let selected = operands.iter().map(item).collect::<Result<Vec<Output>, SqlError>>()?;
-                    let order =
-                        self.order_list(list, &Names { selected: &selected, clause: ORDER_BY, ..*names })?;
-                    concat.order = order
-                        .into_iter()
-                        .map(|key| (rounded_to_scale(key.expr, &[]), key.descending))
-                        .collect();
-                }
-                FunctionArgumentClause::Separator(value) => {
-                    let separator = self.value(value)?.literal_value().filter(Datum::is_string);
-                    concat.separator =
-                        separator.ok_or_else(|| syntax_error("SEPARATOR takes a string"))?.into_bytes();
-                }
-                other => return Err(syntax_error(format_args!("{other} in group_concat()"))),
-            }
+        if !call.order_by.is_empty() {
+            // A position refers to an operand.
+            let item = |expr: &Expr| {
+                let derivation = names.derivation(expr)?;
+                Ok(Output { name: String::new(), expr: expr.clone(), column: None, derivation })
+            };
+            let selected = operands.iter().map(item).collect::<Result<Vec<Output>, SqlError>>()?;
+            let order =
+                self.order_list(&call.order_by, &Names { selected: &selected, clause: ORDER_BY, ..*names })?;
+            concat.order =
+                order.into_iter().map(|key| (rounded_to_scale(key.expr, &[]), key.descending)).collect();
         }
+        if let Some(value) = &call.separator {
+            let separator = self.value(value)?.literal_value().filter(Datum::is_string);
+            concat.separator =
+                separator.ok_or_else(|| syntax_error("SEPARATOR takes a string"))?.into_bytes();
+        }
+
         // MySQL finds the distinct values by sorting them.
         if concat.order.is_empty() {
             concat.order = concat.parts.iter().map(|part| (part.clone(), false)).collect();

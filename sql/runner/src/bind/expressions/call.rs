@@ -1,6 +1,5 @@
 //! Function calls.
 
-use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     aggregate::AggregateKind,
     charset::Charset,
@@ -25,13 +24,14 @@ use super::{
 };
 use crate::{
     bind::{Binder, constant, syntax_error},
+    parse::ast::{self, Expr as Ast},
     session::VERSION,
 };
 
 impl Binder<'_> {
     pub(in crate::bind) fn function(
         &self,
-        function: &ast::Function,
+        function: &ast::Call,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let written = function.name.to_string().to_lowercase();
@@ -40,60 +40,36 @@ impl Binder<'_> {
             Some(bare) if function.name.0.len() == 1 && !self.has_function(bare) => bare.to_owned(),
             _ => written,
         };
-        crate::bind::refuse([
-            (function.filter.is_some(), "FILTER"),
-            (!function.within_group.is_empty(), "WITHIN GROUP"),
-            (function.null_treatment == Some(ast::NullTreatment::IgnoreNulls), "IGNORE NULLS"),
-            (function.parameters != ast::FunctionArguments::None, "parameterized functions"),
-        ])?;
-        let arguments: &[ast::FunctionArg] = match (&function.args, &function.over) {
-            (ast::FunctionArguments::None, _) => &[],
-            (ast::FunctionArguments::Subquery(_), _) => {
-                return Err(SqlError::not_supported(format_args!("a subquery in {name}()")));
+        match &function.over {
+            _ if matches!(&*name, "json_arrayagg" | "json_objectagg") => {
+                return self.json_aggregate(&name, function, names);
             }
-            (ast::FunctionArguments::List(call), over)
-                if matches!(&*name, "json_arrayagg" | "json_objectagg") =>
-            {
-                return self.json_aggregate(&name, call, over.as_ref(), names);
-            }
-            (ast::FunctionArguments::List(call), Some(over)) => {
+            Some(over) => {
                 return self
-                    .window_call(&name, call, over, names)
+                    .window_call(&name, function, over, names)
                     .map(|value| self.with_average_scale(&name, value));
             }
-            _ if is_window_function(&name) || function.null_treatment.is_some() => {
+            None if is_window_function(&name) || function.respects_nulls => {
                 return Err(syntax_error(format_args!("Expected: OVER after {name}()")));
             }
-            (ast::FunctionArguments::List(call), None) => {
-                if let Some(kind) = AggregateKind::from_name(&name) {
-                    return self
-                        .aggregate_call(kind, call, names)
-                        .map(|value| self.with_average_scale(&name, value));
-                }
-                if !call.clauses.is_empty() {
-                    return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
-                }
-                if call.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) {
-                    return Err(SqlError::not_supported(format_args!("DISTINCT in {name}()")));
-                }
-                &call.args
+            None if let Some(kind) = AggregateKind::from_name(&name) => {
+                return self
+                    .aggregate_call(kind, function, names)
+                    .map(|value| self.with_average_scale(&name, value));
             }
-        };
-        let plain: Result<Vec<&Ast>, SqlError> = arguments
-            .iter()
-            .map(|argument| match argument {
-                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Ok(expr),
-                _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
-            })
-            .collect();
-        let plain = plain?;
+            None if function.has_clauses() => {
+                return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
+            }
+            None if function.is_distinct() => {
+                return Err(SqlError::not_supported(format_args!("DISTINCT in {name}()")));
+            }
+            None => {}
+        }
+        let plain = Vec::from_iter(&function.arguments);
         if let Some(value) = self.of_session(&name, &plain)? {
             return Ok(value);
         }
         if let Some(call) = self.user_lock_call(&name, function, &plain, names)? {
-            return Ok(call);
-        }
-        if let Some(call) = self.search_call(&name, function, &plain, names)? {
             return Ok(call);
         }
         if name == "values"
@@ -131,7 +107,9 @@ impl Binder<'_> {
                 self.string_property(&name, &bind(value)?, names)
             }
             ("json_unquote", [value]) => self.unquoted(bind(value)?, names),
-            ("json_value", arguments) => self.json_value(arguments, names),
+            ("vec_distance", arguments) if !self.has_function(&name) => {
+                self.indexed_distance(arguments, names)
+            }
             ("sysdate", digits) => {
                 let digits = precision(&name, digits)?;
                 let unit = constant(&Datum::Int(10i64.pow(6 - u32::from(digits))));
@@ -521,7 +499,7 @@ impl Binder<'_> {
 fn precision(name: &str, arguments: &[&Ast]) -> Result<u8, SqlError> {
     match arguments {
         [] => Ok(0),
-        [Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. })] => {
+        [Ast::Literal(ast::Literal::Number(digits))] => {
             digits.parse().ok().filter(|digits| *digits <= 6).ok_or_else(|| {
                 let text = format!("Too-big precision {digits} specified for '{name}'. Maximum is 6.");
                 SqlError::new(codes::TOO_BIG_PRECISION, text)
@@ -541,7 +519,6 @@ pub(super) fn wrong_count(name: &str) -> SqlError {
 }
 
 /// A constant that identifies a call by its place in the statement's text.
-pub(in crate::bind) fn position(call: &ast::Function) -> Expr {
-    let start = call.name.0.first().and_then(ast::ObjectNamePart::as_ident).map(|name| name.span.start);
-    constant(&Datum::UInt(start.map_or(0, |start| start.line << 32 | start.column)))
+pub(in crate::bind) fn position(call: &ast::Call) -> Expr {
+    constant(&Datum::UInt(call.name.start() as u64))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 use twofold_expr::{
     collation,
     error::{SqlError, codes},
@@ -12,17 +11,31 @@ use twofold_expr::{
     value::Datum,
 };
 
-use super::{comparison::Construct, data_type::cast_type, names::Names, subquery::Answer};
+use super::{comparison::Construct, names::Names, subquery::Answer};
 use crate::{
-    bind::{Binder, constant},
-    parse::{in_list::unpacked, search::array_cast},
+    bind::{Binder, constant, syntax_error},
+    parse::{
+        ast::{self, Expr as Ast, Prefix, Side},
+        in_list::unpacked,
+        type_name::TypeName,
+    },
 };
 
 impl Binder<'_> {
     /// Resolves an expression.
     pub(in crate::bind) fn expr(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bound = self.deeper(1, || self.operator(expr, names))?;
-        self.count_nodes(if matches!(expr, Ast::Value(_) | Ast::Identifier(_)) { bound.size() } else { 1 })?;
+        self.count_nodes(
+            if matches!(
+                expr,
+                Ast::Literal(_) | Ast::Placeholder(_) | Ast::UserVariable(_) | Ast::SystemVariable(_)
+            ) || expr.word().is_some()
+            {
+                bound.size()
+            } else {
+                1
+            },
+        )?;
         self.note_column(expr, &bound, names);
         Ok(bound)
     }
@@ -31,51 +44,34 @@ impl Binder<'_> {
     fn operator(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bind = |expr: &Ast| self.expr(expr, names);
         let unary = |operator: Unary, expr: &Ast| bind(expr).map(|operand| unary(operator, operand, names));
-        let not = |expr: Expr| expr.negated(true);
         match expr {
-            Ast::Nested(inner) => bind(inner),
-            Ast::Value(value @ ast::ValueWithSpan { value: ast::Value::Placeholder(_), .. }) => {
-                Ok(names.widened_in_anchor(self.value(value)?))
-            }
-            Ast::Value(value) => self.value(value),
-            Ast::Identifier(ident) => self.identifier(ident, names),
-            Ast::CompoundIdentifier(parts) => self.compound(parts, names),
-            Ast::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
-                self.chain(left, op, right, names)
-            }
-            Ast::BinaryOp { left, op: BinaryOperator::Assignment, right } => {
-                self.assignment(left, right, names)
-            }
-            Ast::BinaryOp { left, op, right } => match (&**left, op, &**right) {
-                (Ast::Tuple(a), _, Ast::Tuple(b)) => self.rows(binary_operator(op)?, a, b, names),
-                (Ast::Tuple(row), _, Ast::Subquery(query)) => {
-                    self.row_comparison(binary_operator(op)?, row, query, names)
+            Ast::Nested(inner) | Ast::Unary(Prefix::Plus, inner) => bind(inner),
+            Ast::Literal(value) => self.value(value),
+            Ast::Placeholder(index) => Ok(names.widened_in_anchor(self.placeholder(*index, false))),
+            Ast::Name(name) if let Some(column) = name.single() => self.column_reference(&[], column, names),
+            Ast::Name(name) => self.column_reference(&name.parts()[..name.0.len() - 1], name.last(), names),
+            Ast::All(parts) => self.chain(parts, true, names),
+            Ast::Any(parts) => self.chain(parts, false, names),
+            Ast::Binary(left, operator, right) => match (&**left, *operator, &**right) {
+                (Ast::Row(a), _, Ast::Row(b)) => self.rows(*operator, a, b, names),
+                (Ast::Row(row), _, Ast::Subquery(query)) => self.row_comparison(*operator, row, query, names),
+                (Ast::Subquery(query), _, Ast::Row(row)) => {
+                    self.row_comparison(operator.mirrored(), row, query, names)
                 }
-                (Ast::Subquery(query), _, Ast::Tuple(row)) => {
-                    self.row_comparison(binary_operator(op)?.mirrored(), row, query, names)
+                (at, Binary::Add | Binary::Subtract, Ast::Interval(span)) => {
+                    self.later(at, span, *operator == Binary::Subtract, names)
                 }
-                (at, BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(span)) => {
-                    self.later(at, span, *op == BinaryOperator::Minus, names)
-                }
-                (Ast::Interval(span), BinaryOperator::Plus, at) => self.later(at, span, false, names),
-                (_, BinaryOperator::Arrow | BinaryOperator::LongArrow, _) => {
-                    self.json_path(left, op, right, names)
-                }
-                _ => self.computed(binary_operator(op)?, [bind(left)?, bind(right)?], names),
+                (Ast::Interval(span), Binary::Add, at) => self.later(at, span, false, names),
+                _ => self.computed(*operator, [bind(left)?, bind(right)?], names),
             },
-            Ast::UnaryOp { op, expr } => match op {
-                UnaryOperator::Plus => bind(expr),
-                UnaryOperator::Minus => unary(Unary::Negate, expr),
-                UnaryOperator::Not | UnaryOperator::BangNot => unary(Unary::Not, expr),
-                UnaryOperator::BitwiseNot => unary(Unary::BitNot, expr),
-                other => Err(SqlError::not_supported(format_args!("operator {other}"))),
-            },
-            Ast::IsNull(inner) | Ast::IsUnknown(inner) => unary(Unary::IsNull, inner),
-            Ast::IsNotNull(inner) | Ast::IsNotUnknown(inner) => unary(Unary::IsNull, inner).map(not),
-            Ast::IsTrue(inner) => unary(Unary::IsTrue, inner),
-            Ast::IsNotTrue(inner) => unary(Unary::IsTrue, inner).map(not),
-            Ast::IsFalse(inner) => unary(Unary::IsFalse, inner),
-            Ast::IsNotFalse(inner) => unary(Unary::IsFalse, inner).map(not),
+            Ast::Unary(Prefix::Minus, of) => unary(Unary::Negate, of),
+            Ast::Unary(Prefix::Not, of) => unary(Unary::Not, of),
+            Ast::Unary(Prefix::BitNot, of) => unary(Unary::BitNot, of),
+            Ast::Is { of, truth, negated } => {
+                let test =
+                    truth.map_or(Unary::IsNull, |truth| if truth { Unary::IsTrue } else { Unary::IsFalse });
+                unary(test, of).map(|test| test.negated(*negated))
+            }
             other => self.construct(other, names),
         }
     }
@@ -85,132 +81,120 @@ impl Binder<'_> {
         let bind = |expr: &Ast| self.expr(expr, names);
         let call = |function: Function, arguments: &[&Ast]| self.call_with(function, arguments, names);
         match expr {
-            Ast::InList { expr, list, negated } if matches!(**expr, Ast::Tuple(_)) => {
-                let Ast::Tuple(row) = &**expr else { return Err(SqlError::not_supported("row values")) };
+            Ast::UserVariable(name) => self
+                .selected_into(name, names)
+                .map_or_else(|| Ok(names.widened_in_anchor(self.user_variable(name)?)), Ok),
+            Ast::SystemVariable(name) => self.variable(name),
+            Ast::Assign(name, value) => self.assignment(name, value, names),
+            Ast::InList { of, list, negated } if let Ast::Row(row) = &**of => {
                 let equal = |item: &Ast| match item {
-                    Ast::Tuple(other) => self.rows(Binary::Equal, row, other, names),
+                    Ast::Row(other) => self.rows(Binary::Equal, row, other, names),
                     _ => Err(operand_columns(row.len())),
                 };
                 let any: Result<Vec<Expr>, SqlError> = list.iter().map(equal).collect();
                 Ok(Expr::any(any?).negated(*negated))
             }
-            Ast::InList { expr, list, negated } => {
-                let (of, mut items) = (bind(expr)?, Vec::with_capacity(list.len()));
+            Ast::InList { of, list, negated } => {
+                let (of, mut items) = (bind(of)?, Vec::with_capacity(list.len()));
                 for item in list {
-                    let run = unpacked(item).transpose()?;
-                    for item in run.as_deref().unwrap_or(std::slice::from_ref(item)) {
-                        items.push(bind(item)?);
+                    match item {
+                        Ast::Packed(text) => unpacked(text)?
+                            .iter()
+                            .try_for_each(|item| bind(item).map(|item| items.push(item)))?,
+                        _ => items.push(bind(item)?),
                     }
                 }
                 Ok(self.in_list(of, items, names)?.negated(*negated))
             }
-            Ast::Between { expr, negated, low, high } => {
-                Ok(self.between(bind(expr)?, [bind(low)?, bind(high)?], names)?.negated(*negated))
+            Ast::Between { of, bounds: [low, high], negated } => {
+                Ok(self.between(bind(of)?, [bind(low)?, bind(high)?], names)?.negated(*negated))
             }
-            Ast::Like { negated, any: false, expr, pattern, escape_char } => {
-                let escape = escape_char.as_ref().map(|escape| bind(escape)).transpose()?;
-                Ok(self.like([bind(expr)?, bind(pattern)?], escape, names)?.negated(*negated))
+            Ast::Like { of, pattern, escape, negated } => {
+                let escape = escape.as_deref().map(bind).transpose()?;
+                Ok(self.like([bind(of)?, bind(pattern)?], escape, names)?.negated(*negated))
             }
-            Ast::Case { operand, conditions, else_result, .. } => {
-                self.case(operand.as_deref(), conditions, else_result.as_deref(), Construct::Case, names)
+            Ast::Regexp { of, pattern, negated } => {
+                Ok(call(Function::Regexp, &[of, pattern])?.negated(*negated))
             }
-            Ast::Cast { .. } if let Some((document, element)) = array_cast(expr) => {
-                self.array_cast(document, cast_type(element)?, names)
+            Ast::MemberOf(value, array) => call(Function::MemberOf, &[value, array]),
+            Ast::JsonPath { of, path, unquotes } => {
+                let part = call(Function::JsonExtract, &[of, path])?;
+                if *unquotes { self.unquoted(part, names) } else { Ok(part) }
             }
-            Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
-            | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => {
-                Ok(self.cast_to_json(names.for_json(bind(expr)?)))
-            }
-            Ast::Cast { expr, data_type: ast::DataType::Custom(name, _), .. }
-            | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }
-                if name.to_string().eq_ignore_ascii_case("year") =>
-            {
-                self.call(
-                    Function::YearOf,
-                    vec![self.cast_operand(expr, bind(expr)?, SqlType::Year, names)?],
-                    names,
-                )
-            }
-            Ast::Convert { expr, data_type, charset: Some(charset), .. } => {
-                let text = self.recoded(bind(expr)?, &charset.to_string().to_lowercase(), names)?;
-                match data_type.as_ref().map(cast_type).transpose()? {
-                    None | Some(SqlType::Varchar(u32::MAX)) => Ok(text),
-                    Some(SqlType::Varchar(length)) if text.bound_type().is_binary() => {
-                        Ok(Expr::Cast(Box::new(text), SqlType::Varbinary(length)))
-                    }
-                    Some(to @ SqlType::Varchar(_)) => self.recoded(
-                        Expr::Cast(Box::new(text), to),
-                        &charset.to_string().to_lowercase(),
-                        names,
-                    ),
-                    Some(_) => Err(crate::bind::syntax_error("only CHAR can have a character set")),
-                }
-            }
-            Ast::Position { expr, r#in } => call(Function::Locate, &[expr, r#in]),
-            Ast::MemberOf(ast::MemberOf { value, array }) => call(Function::MemberOf, &[value, array]),
-            Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. }
-            | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
-                let (operand, to) = (bind(expr)?, cast_type(data_type)?);
-                let operand = if to.is_binary() { self.own_bytes(operand, names) } else { operand };
-                let operand = if to.is_string() {
-                    names.string(operand)
-                } else {
-                    self.cast_operand(expr, operand, to, names)?
+            Ast::Case(case) => self.case(case, Construct::Case, names),
+            Ast::Cast(of, to, charset) => self.cast(of, to, charset.as_deref(), names),
+            Ast::ArrayCast(document, element) => self.array_cast(document, element.cast_type()?, names),
+            Ast::Recode(of, charset) => self.recoded(bind(of)?, &charset.to_lowercase(), names),
+            Ast::Trim { of, side, removed } => {
+                let (of_spaces, of_text) = match side {
+                    None | Some(Side::Both) => (Function::Trim, Function::Strip),
+                    Some(Side::Leading) => (Function::LTrim, Function::StripStart),
+                    Some(Side::Trailing) => (Function::RTrim, Function::StripEnd),
                 };
-                Ok(Expr::Cast(Box::new(operand), to))
+                removed.as_ref().map_or_else(|| call(of_spaces, &[of]), |text| call(of_text, &[of, text]))
             }
-            Ast::Substring { expr, substring_from: Some(from), substring_for, .. } => match substring_for {
-                Some(most) => call(Function::Substring, &[expr, from, most]),
-                None => call(Function::Substring, &[expr, from]),
-            },
-            Ast::Trim { expr, trim_where, trim_what, trim_characters: None } => {
-                let (of_spaces, of_text) = match trim_where {
-                    None | Some(ast::TrimWhereField::Both) => (Function::Trim, Function::Strip),
-                    Some(ast::TrimWhereField::Leading) => (Function::LTrim, Function::StripStart),
-                    Some(ast::TrimWhereField::Trailing) => (Function::RTrim, Function::StripEnd),
-                };
-                trim_what
-                    .as_ref()
-                    .map_or_else(|| call(of_spaces, &[expr]), |text| call(of_text, &[expr, text]))
+            Ast::Introduced(charset, value) => self.prefixed(charset, value),
+            Ast::Collate(of, collation) => {
+                let collation = self.session.collation_for_cluster(collation::by_name(collation)?);
+                Ok(bind(of)?.into_string().collated_by(Some(collation)))
             }
-            Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
-            Ast::Collate { expr, collation } => {
-                let collation =
-                    self.session.collation_for_cluster(collation::by_name(&collation.to_string())?);
-                Ok(bind(expr)?.into_string().collated_by(Some(collation)))
-            }
-            Ast::TypedString(typed) => self.temporal_literal(typed),
-            Ast::Function(function) => self.function(function, names),
+            Ast::Temporal(of, text) => self.temporal_literal(*of, text),
+            Ast::Extract(unit, of) => self.part(Function::SignedPart, unit, of, names),
+            Ast::Call(function) => self.function(function, names),
+            Ast::JsonValue(call) => self.json_value(call, names),
+            Ast::Match { columns, text, mode } => self.match_against(columns, text, *mode, names),
             Ast::Subquery(query) => self.subquery(query, names, Answer::Value, None),
-            Ast::Exists { subquery, negated } => {
-                Ok(self.subquery(subquery, names, Answer::Exists, None)?.negated(*negated))
+            Ast::Exists(query) => self.subquery(query, names, Answer::Exists, None),
+            Ast::InQuery { of, query, negated } => {
+                Ok(self.quantified(of, Binary::Equal, false, query, names)?.negated(*negated))
             }
-            Ast::InSubquery { expr, subquery, negated } => {
-                Ok(self.quantified(expr, Binary::Equal, false, subquery, names)?.negated(*negated))
+            Ast::Quantified { of, operator, is_all, query } => {
+                self.quantified(of, *operator, *is_all, query, names)
             }
-            Ast::AnyOp { left, compare_op, right, .. } | Ast::AllOp { left, compare_op, right } => {
-                let operator = binary_operator(compare_op)?;
-                let all = matches!(expr, Ast::AllOp { .. });
-                match &**right {
-                    Ast::Subquery(query) if operator.is_comparison() => {
-                        self.quantified(left, operator, all, query, names)
-                    }
-                    _ => Err(SqlError::not_supported("this form of ANY or ALL")),
-                }
+            Ast::Row(_) => Err(SqlError::not_supported("row values")),
+            Ast::Interval(_) => {
+                Err(syntax_error("an INTERVAL must be added to or subtracted from a date or time"))
             }
-            Ast::Tuple(_) => Err(SqlError::not_supported("row values")),
-            Ast::Interval(_) => Err(SqlError::new(
-                codes::SYNTAX,
-                "You have an error in your SQL syntax: an INTERVAL must be added to or subtracted from a \
-                 date or time",
-            )),
-            Ast::RLike { negated, expr, pattern, regexp: _ } => {
-                Ok(call(Function::Regexp, &[expr, pattern])?.negated(*negated))
+            _ => Err(syntax_error("only COUNT() takes * as its argument")),
+        }
+    }
+
+    fn cast(
+        &self,
+        of: &Ast,
+        to: &TypeName,
+        charset: Option<&str>,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let operand = self.expr(of, names)?;
+        if to.is("json") {
+            return Ok(self.cast_to_json(names.for_json(operand)));
+        }
+        if to.name == "year" {
+            return self.call(
+                Function::YearOf,
+                vec![self.cast_operand(of, operand, SqlType::Year, names)?],
+                names,
+            );
+        }
+        let Some(charset) = charset.map(str::to_lowercase) else {
+            let to = to.cast_type()?;
+            let operand = if to.is_binary() { self.own_bytes(operand, names) } else { operand };
+            let operand = if to.is_string() {
+                names.string(operand)
+            } else {
+                self.cast_operand(of, operand, to, names)?
+            };
+            return Ok(Expr::Cast(Box::new(operand), to));
+        };
+        let text = self.recoded(operand, &charset, names)?;
+        match to.cast_type()? {
+            SqlType::Varchar(u32::MAX) => Ok(text),
+            SqlType::Varchar(length) if text.bound_type().is_binary() => {
+                Ok(Expr::Cast(Box::new(text), SqlType::Varbinary(length)))
             }
-            Ast::Extract { field, syntax: _, expr } => {
-                self.part(Function::SignedPart, &field.to_string(), expr, names)
-            }
-            other => Err(SqlError::not_supported(format_args!("expression {other}"))),
+            to @ SqlType::Varchar(_) => self.recoded(Expr::Cast(Box::new(text), to), &charset, names),
+            _ => Err(syntax_error("only CHAR can have a character set")),
         }
     }
 
@@ -234,15 +218,14 @@ impl Binder<'_> {
 
     pub(in crate::bind) fn case(
         &self,
-        operand: Option<&Ast>,
-        cases: &[ast::CaseWhen],
-        otherwise: Option<&Ast>,
+        case: &ast::Case,
         construct: Construct,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let bind = |expr: &Ast| self.expr(expr, names);
-        let operand = operand.map(bind).transpose()?;
-        let conditions = cases.iter().map(|case| bind(&case.condition)).collect::<Result<Vec<_>, _>>()?;
+        let (cases, otherwise) = (&case.branches, case.otherwise.as_ref());
+        let operand = case.operand.as_ref().map(bind).transpose()?;
+        let conditions = cases.iter().map(|(condition, _)| bind(condition)).collect::<Result<Vec<_>, _>>()?;
         let (operand, conditions) = match operand {
             Some(operand) if construct != Construct::Case => {
                 self.against_branches(operand, conditions, names)?
@@ -256,34 +239,17 @@ impl Binder<'_> {
             }
             None => None,
         };
-        let results = cases.iter().map(|case| &case.result).chain(otherwise).map(bind);
+        let results = cases.iter().map(|(_, result)| result).chain(otherwise).map(bind);
         let mut results = self.alternatives(results.collect::<Result<_, _>>()?, names)?;
         let otherwise = otherwise.and_then(|_| results.pop()).map(Box::new);
         let cases = conditions.into_iter().zip(results).collect();
         Ok(Expr::Case(operand.map(Box::new), cases, otherwise).collated_by(collation))
     }
 
-    /// AND and OR, whose chains are as deep as they are long.
-    fn chain(
-        &self,
-        left: &Ast,
-        op: &BinaryOperator,
-        right: &Ast,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let mut parts = vec![right];
-        let mut rest = left;
-        while let Ast::BinaryOp { left, op: other, right } = rest {
-            if other != op {
-                break;
-            }
-            parts.push(right);
-            rest = left;
-        }
-        parts.push(rest);
-        let is_and = *op == BinaryOperator::And;
+    /// AND or OR.
+    fn chain(&self, parts: &[Ast], is_and: bool, names: &Names<'_>) -> Result<Expr, SqlError> {
         let mut bound = Vec::with_capacity(parts.len());
-        for part in parts.into_iter().rev() {
+        for part in parts {
             match self.condition(part, names)? {
                 Expr::All(list) if is_and => bound.extend(list),
                 Expr::Any(list) if !is_and => bound.extend(Arc::unwrap_or_clone(list)),
@@ -291,31 +257,6 @@ impl Binder<'_> {
             }
         }
         Ok(if is_and { Expr::All(bound) } else { Expr::any(bound) })
-    }
-
-    fn identifier(&self, ident: &ast::Ident, names: &Names<'_>) -> Result<Expr, SqlError> {
-        if ident.quote_style.is_none() {
-            if let Some(name) = ident.value.strip_prefix("@@") {
-                return self.variable(name);
-            }
-            if ident.value.starts_with('@') {
-                return self
-                    .selected_into(&ident.value[1..], names)
-                    .map_or_else(|| Ok(names.widened_in_anchor(self.user_variable(&ident.value[1..])?)), Ok);
-            }
-        }
-        if ident.quote_style == Some('"') {
-            return Ok(constant(&Datum::Text(ident.value.clone())));
-        }
-        self.column_reference(&[], &ident.value, names)
-    }
-
-    fn compound(&self, parts: &[ast::Ident], names: &Names<'_>) -> Result<Expr, SqlError> {
-        let values: Vec<&str> = parts.iter().map(|part| part.value.as_str()).collect();
-        match values.as_slice() {
-            [qualifier @ .., name] => self.column_reference(qualifier, name, names),
-            [] => Err(SqlError::not_supported("an empty name")),
-        }
     }
 
     fn variable(&self, name: &str) -> Result<Expr, SqlError> {
@@ -414,29 +355,4 @@ fn negation(operand: Expr) -> Expr {
     };
     let negated = Expr::Unary(Unary::Negate, Box::new(operand));
     is_literal.then(|| negated.literal_value()).flatten().map_or(negated, |value| constant(&value))
-}
-
-fn binary_operator(op: &BinaryOperator) -> Result<Binary, SqlError> {
-    Ok(match op {
-        BinaryOperator::Plus => Binary::Add,
-        BinaryOperator::Minus => Binary::Subtract,
-        BinaryOperator::Multiply => Binary::Multiply,
-        BinaryOperator::Divide => Binary::Divide,
-        BinaryOperator::MyIntegerDivide => Binary::IntegerDivide,
-        BinaryOperator::Modulo => Binary::Remainder,
-        BinaryOperator::BitwiseOr => Binary::BitOr,
-        BinaryOperator::BitwiseAnd => Binary::BitAnd,
-        BinaryOperator::BitwiseXor => Binary::BitXor,
-        BinaryOperator::PGBitwiseShiftLeft => Binary::ShiftLeft,
-        BinaryOperator::PGBitwiseShiftRight => Binary::ShiftRight,
-        BinaryOperator::Eq => Binary::Equal,
-        BinaryOperator::NotEq => Binary::NotEqual,
-        BinaryOperator::Lt => Binary::Less,
-        BinaryOperator::LtEq => Binary::LessOrEqual,
-        BinaryOperator::Gt => Binary::Greater,
-        BinaryOperator::GtEq => Binary::GreaterOrEqual,
-        BinaryOperator::Spaceship => Binary::NullSafeEqual,
-        BinaryOperator::Xor => Binary::Xor,
-        other => return Err(SqlError::not_supported(format_args!("operator {other}"))),
-    })
 }

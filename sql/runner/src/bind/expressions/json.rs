@@ -1,6 +1,5 @@
 //! Conversions to JSON, and the JSON functions that have their own syntax.
 
-use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
 use twofold_expr::{
     aggregate::AggregateKind,
     error::SqlError,
@@ -18,11 +17,13 @@ use twofold_proto::{collation::Collation, format::ClusterVersion, limits::VALUE_
 
 use super::{
     comparison::is_condition,
-    data_type::cast_type,
     names::Names,
     subquery::{Answer, Given, Subquery},
 };
-use crate::bind::{Binder, constant, syntax_error};
+use crate::{
+    bind::{Binder, constant, syntax_error},
+    parse::ast::{self, Expr as Ast, Fallback},
+};
 
 /// The result type of JSON_VALUE without RETURNING.
 const JSON_VALUE_TYPE: SqlType = SqlType::Varchar(512);
@@ -141,19 +142,6 @@ impl Binder<'_> {
         }
     }
 
-    /// `column -> path` and `column ->> path`.
-    #[inline(never)]
-    pub(in crate::bind) fn json_path(
-        &self,
-        column: &Ast,
-        operator: &ast::BinaryOperator,
-        path: &Ast,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let part = self.call_with(Function::JsonExtract, &[column, path], names)?;
-        if *operator == ast::BinaryOperator::LongArrow { self.unquoted(part, names) } else { Ok(part) }
-    }
-
     /// JSON_UNQUOTE.
     pub(in crate::bind) fn unquoted(&self, operand: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
         let function =
@@ -164,27 +152,32 @@ impl Binder<'_> {
     /// JSON_VALUE. The parser has turned its clauses into arguments, with the type as a cast of NULL.
     pub(in crate::bind) fn json_value(
         &self,
-        arguments: &[&Ast],
+        call: &ast::JsonValue,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let bind = |argument: &&Ast| self.expr(argument, names);
-        let [source, path, returning, clauses @ ..] = arguments else {
-            return Err(syntax_error("wrong arguments of json_value()"));
+        let bind = |argument: &Ast| self.expr(argument, names);
+        let to = match &call.returning {
+            Some(to) if to.is("json") => SqlType::Json,
+            Some(to) => to.cast_type()?,
+            None => JSON_VALUE_TYPE,
         };
-        let to = match returning {
-            Ast::Cast { data_type: ast::DataType::JSON, .. } => SqlType::Json,
-            Ast::Cast { data_type, .. } => cast_type(data_type)?,
-            _ => JSON_VALUE_TYPE,
-        };
-        let source = match bind(source)? {
+        let source = match bind(&call.document)? {
             // Invalid text passes through, for the ON ERROR clause.
             text if text.bound_type().is_text() && text.bound_type() != SqlType::Json => {
                 crate::rewrite::json_text::input(text)
             }
             other => other,
         };
-        let mut bound = vec![source, bind(path)?, constant(&Datum::Text(to.to_string()))];
-        bound.extend(clauses.iter().map(bind).collect::<Result<Vec<_>, _>>()?);
+        let mut bound = vec![source, bind(&call.path)?, constant(&Datum::Text(to.to_string()))];
+        // Each clause is two arguments: whether it is ERROR, and its default.
+        let fails = |fails: bool| Expr::Constant(fails.into(), SqlType::Bool);
+        for fallback in &call.fallbacks {
+            bound.extend(match fallback {
+                None => [Expr::NULL, Expr::NULL],
+                Some(Fallback::Default(value)) => [fails(false), bind(value)?],
+                Some(other) => [fails(*other == Fallback::Error), Expr::NULL],
+            });
+        }
         self.call(Function::JsonScalar, bound, names)
     }
 
@@ -192,8 +185,7 @@ impl Binder<'_> {
     pub(super) fn json_aggregate(
         &self,
         name: &str,
-        call: &ast::FunctionArgumentList,
-        over: Option<&ast::WindowType>,
+        call: &ast::Call,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let wrong = || syntax_error(format_args!("wrong arguments of {name}()"));
@@ -202,25 +194,22 @@ impl Binder<'_> {
         } else {
             (Function::JsonOfMembers, 2)
         };
-        if call.args.len() != count
-            || !call.clauses.is_empty()
-            || call.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
-        {
+        if call.arguments.len() != count || call.has_clauses() || call.is_distinct() {
             return Err(wrong());
         }
         let bind = |names: &Names<'_>| {
-            let operand = |argument: &FunctionArg| match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => self.expr(expr, names),
-                _ => Err(wrong()),
-            };
-            let mut operands = call.args.iter().map(operand).collect::<Result<Vec<Expr>, SqlError>>()?;
+            let mut operands = call
+                .arguments
+                .iter()
+                .map(|argument| self.expr(argument, names))
+                .collect::<Result<Vec<Expr>, SqlError>>()?;
             let item = match enclose {
                 Function::JsonOfMembers => self.call(Function::JsonMember, operands, names)?,
                 _ => ELEMENT.call(vec![self.json_scalar(names.for_json(operands.remove(0)))]),
             };
             Ok(joined(item, b","))
         };
-        let list = match over {
+        let list = match &call.over {
             Some(over) => self.windowed(name, over, names, |names| {
                 bind(names).map(crate::bind::tree::WindowFunction::Aggregate)
             })?,

@@ -1,6 +1,5 @@
 //! Literals.
 
-use sqlparser::ast::{self, DataType, Expr as Ast};
 use twofold_expr::{
     charset::{Charset, Encoding},
     error::{SqlError, codes},
@@ -10,29 +9,30 @@ use twofold_expr::{
     value::Datum,
 };
 
-use super::{local::with_coercible_collation, names::Names};
+use super::local::with_coercible_collation;
 use crate::{
     bind::{Binder, constant},
-    parse::number::checked_number,
+    parse::{
+        ast::{Literal, TemporalType},
+        number::checked_number,
+    },
 };
 
 impl Binder<'_> {
-    pub(in crate::bind) fn value(&self, value: &ast::ValueWithSpan) -> Result<Expr, SqlError> {
-        use ast::Value::*;
-        Ok(match &value.value {
-            Number(text, _) => constant(&checked_number(text).ok_or_else(|| {
+    pub(in crate::bind) fn value(&self, value: &Literal) -> Result<Expr, SqlError> {
+        use Literal::*;
+        Ok(match value {
+            Number(text) => constant(&checked_number(text).ok_or_else(|| {
                 SqlError::new(
                     codes::ILLEGAL_NUMBER,
                     format!("Illegal number '{text:.100}' found during parsing: too large"),
                 )
             })?),
-            SingleQuotedString(text) | DoubleQuotedString(text) | NationalStringLiteral(text) => {
-                constant(&Datum::Text(text.clone()))
-            }
-            HexStringLiteral(digits) | SingleQuotedByteStringLiteral(digits) => match unhex(digits) {
+            Text(text) | National(text) => constant(&Datum::Text(text.clone())),
+            Hex(digits) | Bits(digits) => match unhex(digits) {
                 Some(bytes) => Expr::Convert(
                     Box::new(constant(&Datum::Binary(bytes))),
-                    Conversion::HexLiteral { unsigned: matches!(value.value, HexStringLiteral(_)) },
+                    Conversion::HexLiteral { unsigned: matches!(value, Hex(_)) },
                 ),
                 None => {
                     return Err(SqlError::new(
@@ -43,16 +43,11 @@ impl Binder<'_> {
             },
             Boolean(value) => Expr::Constant((*value).into(), SqlType::Bool),
             Null => Expr::NULL,
-            Placeholder(text) if text == "?" => match self.parsed.placeholder(value.span.start) {
-                Some(index) => self.placeholder(index, false),
-                None => return Err(SqlError::new(codes::INTERNAL, "a placeholder could not be resolved")),
-            },
-            other => return Err(SqlError::not_supported(format_args!("literal {other}"))),
         })
     }
 
-    pub(super) fn prefixed(&self, prefix: &str, value: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let bound = match self.expr(value, names)? {
+    pub(super) fn prefixed(&self, prefix: &str, value: &Literal) -> Result<Expr, SqlError> {
+        let bound = match self.value(value)? {
             Expr::Convert(bytes, Conversion::HexLiteral { .. }) => *bytes,
             other => other,
         };
@@ -87,23 +82,21 @@ impl Binder<'_> {
     }
 
     /// Binds `DATE '…'`, `TIME '…'` or `TIMESTAMP '…'`, which has as many fractional digits as were written.
-    pub(super) fn temporal_literal(&self, typed: &ast::TypedString) -> Result<Expr, SqlError> {
-        let text = self.value(&typed.value)?.literal_value().unwrap_or_default().text();
+    pub(super) fn temporal_literal(&self, of: TemporalType, text: &str) -> Result<Expr, SqlError> {
         let digits = text.rsplit_once('.').map_or(0, |(_, fraction)| fraction.trim().len().min(6) as u8);
         let date = temporal_input::date_from_text(text.as_bytes())
             .filter(|read| read.complete)
             .map(|read| read.value);
         let at = date.and_then(|date| date.local(self.session.time_zone()));
-        let (value, sql_type) = match typed.data_type {
-            DataType::Date => (at.map(|at| Datum::Date(temporal::split(at).0)), SqlType::Date),
-            DataType::Time(..) => (temporal::parse_span(&text).map(Datum::Time), SqlType::Time(digits)),
-            DataType::Timestamp(..) => {
+        let (value, sql_type) = match of {
+            TemporalType::Date => (at.map(|at| Datum::Date(temporal::split(at).0)), SqlType::Date),
+            TemporalType::Time => (temporal::parse_span(text).map(Datum::Time), SqlType::Time(digits)),
+            TemporalType::Timestamp => {
                 (at.map(Datum::DateTime), SqlType::DateTime(date.map_or(0, |date| date.precision)))
             }
-            _ => return Err(SqlError::not_supported(format_args!("{} literals", typed.data_type))),
         };
         let invalid =
-            || SqlError::new(codes::WRONG_LITERAL, format!("Incorrect {} value: '{text}'", typed.data_type));
+            || SqlError::new(codes::WRONG_LITERAL, format!("Incorrect {} value: '{text}'", of.keyword()));
         Ok(Expr::Constant(value.ok_or_else(invalid)?, sql_type))
     }
 }

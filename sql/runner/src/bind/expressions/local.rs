@@ -1,6 +1,5 @@
 //! The variables of stored programs: their declared types, and their use in statements.
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::SqlError,
@@ -12,7 +11,7 @@ use twofold_proto::{catalog::ColumnDef, collation::Collation};
 use super::{names::Names, variable::variable_collation};
 use crate::{
     bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
-    parse::{Syntax, VariableName, parse_in, text},
+    parse::{Syntax, VariableName, ast, parse_in, text},
     program::{CLOCK_SLOT, Locals, Program, Variable},
     session::{Identity, Session},
 };
@@ -30,8 +29,7 @@ pub(crate) fn variable_column(
     )?;
     let mut columns =
         Columns { collation: Some(program.environment.database_collation), ..Columns::default() };
-    if let Syntax::Tree(tree) = &parsed.statement
-        && let ast::Statement::CreateTable(create) = &**tree
+    if let Syntax::CreateTable(create) = &parsed.statement
         && let [definition] = &create.columns[..]
     {
         Binder::new(&|_| None, &Session::new(0, Identity::root()), 0, &parsed)
@@ -125,11 +123,10 @@ impl Binder<'_> {
 
     /// The variable that an expression consists of.
     pub(in crate::bind) fn local_of(&self, expr: &ast::Expr) -> Result<Option<&Variable>, SqlError> {
-        match super::names::unwrapped(expr) {
-            ast::Expr::Identifier(name) if name.quote_style != Some('"') => self.local(&[], &name.value),
-            ast::Expr::CompoundIdentifier(parts) if let [row, name] = &parts[..] => {
-                self.local(&[&row.value], &name.value)
-            }
+        let ast::Expr::Name(name) = expr.unwrapped() else { return Ok(None) };
+        match &name.0[..] {
+            [name] => self.local(&[], &name.value),
+            [row, name] => self.local(&[&row.value], &name.value),
             _ => Ok(None),
         }
     }

@@ -5,7 +5,6 @@ pub(super) mod call;
 pub(super) mod coerce;
 pub(super) mod collate;
 pub(super) mod comparison;
-pub(super) mod data_type;
 pub(super) mod division;
 pub(super) mod expr;
 pub(super) mod float_scale;

@@ -12,7 +12,6 @@
 
 use std::{cell::RefCell, collections::BTreeSet, fmt::Display};
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::tree::Expr,
@@ -24,13 +23,16 @@ use super::{
     aggregate::misplaced_aggregate,
     subquery::{Frame, Given},
 };
-use crate::bind::{
-    Binder, GROUP_ANSWERS, WINDOWS,
-    queries::{
-        from::{From, Source},
-        with::With,
+use crate::{
+    bind::{
+        Binder, GROUP_ANSWERS, WINDOWS,
+        queries::{
+            from::{From, Source},
+            with::With,
+        },
+        tree::{BoundTable, Output},
     },
-    tree::{BoundTable, Output},
+    parse::ast,
 };
 
 /// Where aggregates are numbered from among the columns of an input, until it is known how rows are grouped.
@@ -66,7 +68,7 @@ pub(in crate::bind) struct Names<'n> {
     /// What the query has of subqueries; `None` where there can be none.
     pub frame: Option<&'n Frame<'n>>,
     /// The query's WINDOW clause; `None` where there can be no window function.
-    pub windows: Option<&'n [ast::NamedWindowDefinition]>,
+    pub windows: Option<&'n [(String, ast::Window)]>,
     /// The common table expressions; `None` if they are those around the query.
     pub with: Option<&'n With<'n>>,
     /// Queries of a greater [`Names::depth`] are hidden from subqueries that are bound with these names.
@@ -318,21 +320,21 @@ impl<'n> Names<'n> {
 
     /// The item of the select list that a whole key of GROUP BY or ORDER BY refers to, by position or label.
     fn selected_key(&self, key: &ast::Expr) -> Found {
-        match unwrapped(key) {
-            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. }) => {
+        match key.unwrapped() {
+            ast::Expr::Literal(ast::Literal::Number(text)) => {
                 let Ok(position) = text.parse::<usize>() else { return Ok(None) };
                 let item = position.checked_sub(1).and_then(|index| self.selected.get(index));
                 item.map(|item| Some(item.expr.clone())).ok_or_else(|| self.unknown(&[], text))
             }
-            ast::Expr::Identifier(ident) if ident.quote_style != Some('"') => {
-                let item = match self.by_label(&[], &ident.value)? {
+            ast::Expr::Name(name) if let Some(name) = name.single() => {
+                let item = match self.by_label(&[], name)? {
                     // Of two columns that USING merges, the selected one counts, even under another label.
-                    None if self.own(&[], &ident.value)?.is_some() => self.by_column(&[], &ident.value)?,
+                    None if self.own(&[], name)?.is_some() => self.by_column(&[], name)?,
                     labelled => labelled,
                 };
                 // GROUP BY prefers a column, unless several tables have it, even if USING merges them.
                 let has_column =
-                    |source: &&Source| (0..source.width()).any(|at| same_name(source.name(at), &ident.value));
+                    |source: &&Source| (0..source.width()).any(|at| same_name(source.name(at), name));
                 Ok(item.filter(|_| {
                     self.clause != GROUP_BY || self.sources.iter().filter(has_column).count() != 1
                 }))
@@ -382,12 +384,16 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         let Some(expr) = names.selected_key(key)? else { return self.expr(key, names) };
-        self.check_reference(&expr, key, names)?;
-        self.note_column(unwrapped(key), &expr, names);
+        self.check_reference(
+            &expr,
+            key.unwrapped().word().or(key.unwrapped().number()).unwrap_or_default(),
+            names,
+        )?;
+        self.note_column(key.unwrapped(), &expr, names);
         Ok(expr)
     }
 
-    fn check_reference(&self, expr: &Expr, name: &dyn Display, names: &Names<'_>) -> Result<(), SqlError> {
+    fn check_reference(&self, expr: &Expr, name: &str, names: &Names<'_>) -> Result<(), SqlError> {
         let is_aggregate = names.aggregates.is_none() && names.reads_groups(expr);
         if is_aggregate || names.windows.is_none() && uses_window(expr) {
             return Err(match names.clause {
@@ -450,16 +456,6 @@ pub(in crate::bind) fn same_name(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b) || !a.is_ascii() && a.to_lowercase() == b.to_lowercase()
 }
 
-/// An expression without the parentheses and plus signs around it, which MySQL's parser drops.
-pub(in crate::bind) fn unwrapped(mut expr: &ast::Expr) -> &ast::Expr {
-    while let ast::Expr::Nested(inner) | ast::Expr::UnaryOp { op: ast::UnaryOperator::Plus, expr: inner } =
-        expr
-    {
-        expr = inner;
-    }
-    expr
-}
-
 pub(in crate::bind) fn uses_aggregate(expr: &Expr) -> bool {
     let mut uses = false;
     expr.each_column(&mut |column| uses |= (AGGREGATES..WINDOWS).contains(&column));
@@ -472,7 +468,7 @@ pub(in crate::bind) fn uses_window(expr: &Expr) -> bool {
     uses
 }
 
-fn window_alias(name: &dyn Display) -> SqlError {
+fn window_alias(name: &str) -> SqlError {
     let text = format!(
         "You cannot use the alias '{name}' of an expression containing a window function in this context."
     );

@@ -184,7 +184,7 @@ impl<'a> Binder<'a> {
     /// Gives placeholders the common type of the other operands, of which one is returned as in COALESCE.
     pub(super) fn typed_as_alternatives(&self, operands: Vec<Expr>) -> Vec<Expr> {
         // The variables of stored programs and of LOAD DATA are parameters too, but have types of their own.
-        if self.parsed.placeholders() == 0 {
+        if self.parsed.placeholders == 0 {
             return operands;
         }
         let others =

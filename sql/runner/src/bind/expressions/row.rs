@@ -5,7 +5,6 @@ use std::{
     mem::take,
 };
 
-use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 use twofold_expr::{
     collation::Derivation,
     error::SqlError,
@@ -15,9 +14,12 @@ use twofold_expr::{
 };
 
 use super::{expr::operand_columns, latin1::is_from_client, names::Names, subquery::Frame};
-use crate::bind::{
-    Answer, Binder, constant,
-    tree::{Given, Output, Select},
+use crate::{
+    bind::{
+        Answer, Binder, constant,
+        tree::{Given, Output, Select},
+    },
+    parse::ast::{self, Expr as Ast},
 };
 
 /// Which rows of the subquery of `row IN (…)` are looked for.
@@ -34,9 +36,9 @@ impl Binder<'_> {
     pub(in crate::bind) fn filter(&self, condition: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         match condition {
             Ast::Nested(inner) => self.filter(inner, names),
-            Ast::BinaryOp { left, op: BinaryOperator::And, right } => {
+            Ast::All(parts) => {
                 let mut all = Vec::new();
-                for side in [left, right] {
+                for side in parts {
                     match self.deeper(1, || self.filter(side, names))? {
                         Expr::All(list) => all.extend(list),
                         other => all.push(other),
@@ -44,7 +46,7 @@ impl Binder<'_> {
                 }
                 Ok(Expr::All(all))
             }
-            Ast::InSubquery { expr, subquery, negated } if let Ast::Tuple(row) = &**expr => {
+            Ast::InQuery { of, query: subquery, negated } if let Ast::Row(row) = &**of => {
                 let row = self.row(row, names)?;
                 let certain = self.has_match(&row, subquery, Match::Certain, names)?;
                 if !negated {
@@ -54,10 +56,12 @@ impl Binder<'_> {
                 Ok(Expr::All(vec![certain.negated(true), possible.negated(true)]))
             }
             // The canonical text of NOT EXISTS and NOT IN, which can become anti joins.
-            Ast::IsFalse(test) if matches!(**test, Ast::Exists { .. } | Ast::InSubquery { .. }) => {
+            Ast::Is { of: test, truth: Some(false), negated: false }
+                if matches!(**test, Ast::Exists(_) | Ast::InQuery { .. }) =>
+            {
                 Ok(self.condition(test, names)?.negated(true))
             }
-            Ast::IsNull(operand) if matches!(**operand, Ast::Identifier(_) | Ast::CompoundIdentifier(_)) => {
+            Ast::Is { of: operand, truth: None, negated: false } if matches!(**operand, Ast::Name(_)) => {
                 self.is_null_or_zero_date(operand, names)
             }
             _ => self.condition(condition, names),

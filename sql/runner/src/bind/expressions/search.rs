@@ -1,6 +1,5 @@
 //! MATCH, vector distances, and the conditions that multi-valued indexes serve.
 
-use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
@@ -20,11 +19,14 @@ use twofold_proto::search::{Method, words::Tokenizer};
 use super::{call::wrong_count, json, names::Names};
 use crate::{
     bind::{
-        Answer, Binder, SetOperation, constant,
+        Answer, Binder, constant,
         definitions::expression_index::INDEX_CLAUSE,
         tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
     },
-    parse::search::MatchMode,
+    parse::{
+        ast::MatchMode,
+        ast::{Expr as Ast, SetOperation},
+    },
     rewrite::conditions::contains,
 };
 
@@ -33,26 +35,9 @@ fn wrong_arguments(function: &str) -> SqlError {
 }
 
 impl Binder<'_> {
-    /// A call that depends on an index, or `None` for any other.
-    pub(super) fn search_call(
+    pub(super) fn match_against(
         &self,
-        name: &str,
-        call: &ast::Function,
-        arguments: &[&Ast],
-        names: &Names<'_>,
-    ) -> Result<Option<Expr>, SqlError> {
-        Ok(Some(match (name, arguments) {
-            (_, [text, columns @ ..]) if let Some(mode) = self.parsed.mysql.match_mode(call) => {
-                self.match_against(columns, text, mode, names)?
-            }
-            ("vec_distance", _) if !self.has_function(name) => self.indexed_distance(arguments, names)?,
-            _ => return Ok(None),
-        }))
-    }
-
-    fn match_against(
-        &self,
-        columns: &[&Ast],
+        columns: &[Ast],
         text: &Ast,
         mode: MatchMode,
         names: &Names<'_>,
@@ -168,7 +153,7 @@ impl Binder<'_> {
     }
 
     /// MariaDB's VEC_DISTANCE has the metric of the index on one of its arguments.
-    fn indexed_distance(&self, arguments: &[&Ast], names: &Names<'_>) -> Result<Expr, SqlError> {
+    pub(super) fn indexed_distance(&self, arguments: &[&Ast], names: &Names<'_>) -> Result<Expr, SqlError> {
         let [a, b] = arguments else { return Err(wrong_count("vec_distance")) };
         let (a, b) = (self.expr(a, names)?, self.expr(b, names)?);
         let metric =

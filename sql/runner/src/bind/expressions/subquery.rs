@@ -6,7 +6,6 @@
 
 use std::cell::{Cell, RefCell};
 
-use sqlparser::ast;
 use twofold_expr::{
     error::SqlError,
     expression::{
@@ -22,10 +21,13 @@ use super::{
     expr::operand_columns,
     names::{Names, uses_window},
 };
-use crate::bind::{
-    Binder,
-    queries::select::Select,
-    tree::{From, Item, Window},
+use crate::{
+    bind::{
+        Binder,
+        queries::select::Select,
+        tree::{From, Item, Window},
+    },
+    parse::ast,
 };
 
 /// Where the answers of subqueries in ON are numbered from, until the width of FROM is known.
@@ -281,7 +283,7 @@ impl Binder<'_> {
         query: &ast::Query,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        if let ast::Expr::Tuple(row) = of {
+        if let ast::Expr::Row(row) = of {
             return match (operator, all) {
                 (Binary::Equal, false) | (Binary::NotEqual, true) => {
                     Ok(self.row_in(row, query, names)?.negated(all))

@@ -1,6 +1,5 @@
 //! Calls of date and time functions that have their own syntax, or that depend on the session's time zone.
 
-use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     error::SqlError,
     expression::{Conversion, Function, function::Repeated, tree::Expr},
@@ -12,6 +11,7 @@ use twofold_expr::{
 use super::{call::wrong_count, names::Names};
 use crate::{
     bind::{Binder, constant, syntax_error},
+    parse::ast::{self, Expr as Ast},
     session::Locale,
 };
 
@@ -72,7 +72,7 @@ impl Binder<'_> {
                 );
                 self.call(Function::StrToDate, bound, names)
             }
-            ("get_format", [Ast::Identifier(kind), standard]) => match kind.value.to_lowercase() {
+            ("get_format", [Ast::Name(kind), standard]) => match kind.last().to_lowercase() {
                 kind if matches!(&*kind, "date" | "time" | "datetime" | "timestamp") => {
                     self.call(Function::GetFormat, vec![constant(&Datum::Text(kind)), bind(standard)?], names)
                 }
@@ -140,18 +140,8 @@ impl Binder<'_> {
         earlier: bool,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let ast::Interval {
-            value,
-            leading_field: Some(field),
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        } = span
-        else {
-            return Err(SqlError::not_supported("this form of INTERVAL"));
-        };
         let function = if earlier { Function::Earlier } else { Function::Later };
-        self.shifted(function, at, value, &field.to_string().to_lowercase(), names)
+        self.shifted(function, at, &span.count, &span.unit, names)
     }
 
     fn shifted(
@@ -212,7 +202,7 @@ fn no_unit(name: &str) -> SqlError {
 
 /// The unit of TIMESTAMPADD or TIMESTAMPDIFF, which can have the prefix `SQL_TSI_`.
 fn odbc_unit(unit: &Ast) -> Result<String, SqlError> {
-    let name = unit.to_string().to_lowercase();
+    let name = unit.word().ok_or_else(|| syntax_error("Expected: a unit of time"))?.to_lowercase();
     let simple = name.strip_prefix("sql_tsi_").unwrap_or(&name);
     Unit::from_name(simple).map(|_| simple.to_owned()).ok_or_else(|| no_unit(&name))
 }

@@ -1,6 +1,5 @@
 //! GET_LOCK and its relatives. [`user_lock`] explains how statements wait for them.
 
-use sqlparser::ast::{self, Expr as Ast};
 use twofold_expr::{
     error::SqlError,
     expression::{Function, tree::Expr, user_lock},
@@ -10,9 +9,12 @@ use super::{
     call::{position, wrong_count},
     names::Names,
 };
-use crate::bind::{
-    Binder,
-    tree::{Given, Select, Statement},
+use crate::{
+    bind::{
+        Binder,
+        tree::{Given, Select, Statement},
+    },
+    parse::ast::{self, Expr as Ast},
 };
 
 impl Binder<'_> {
@@ -20,7 +22,7 @@ impl Binder<'_> {
     pub(super) fn user_lock_call(
         &self,
         name: &str,
-        call: &ast::Function,
+        call: &ast::Call,
         arguments: &[&Ast],
         names: &Names<'_>,
     ) -> Result<Option<Expr>, SqlError> {

@@ -1,6 +1,5 @@
 //! User variables in expressions.
 
-use sqlparser::ast::Expr as Ast;
 use twofold_expr::{
     collation::Derivation,
     error::SqlError,
@@ -13,7 +12,7 @@ use twofold_proto::collation::Collation;
 use super::names::Names;
 use crate::{
     bind::{Binder, constant, queries::delivery::variable_value},
-    parse::VariableName,
+    parse::{VariableName, ast::Expr as Ast},
 };
 
 /// The type of a variable that holds text, or nothing yet.
@@ -86,11 +85,11 @@ impl Binder<'_> {
     #[inline(never)]
     pub(in crate::bind) fn assignment(
         &self,
-        variable: &Ast,
+        variable: &str,
         value: &Ast,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let name = variable.to_string()[1..].to_lowercase();
+        let name = variable.to_lowercase();
         let value = variable_value(self.expr(value, names)?);
         self.volatile.set(true);
         let collation = match names.derivation(&value)? {

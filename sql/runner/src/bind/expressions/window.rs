@@ -1,6 +1,5 @@
 //! Window functions.
 
-use sqlparser::ast::{self, Expr as Ast, FunctionArg, FunctionArgExpr};
 use twofold_expr::{
     aggregate::AggregateKind,
     error::{SqlError, codes},
@@ -11,10 +10,13 @@ use twofold_expr::{
 };
 
 use super::{
-    names::{Names, same_name, unwrapped},
+    names::{Names, same_name},
     window_frame::WindowFrame,
 };
-use crate::bind::{Binder, WINDOWS, refuse, syntax_error, tree::Order};
+use crate::{
+    bind::{Binder, WINDOWS, refuse, syntax_error, tree::Order},
+    parse::ast::{self, Expr as Ast},
+};
 
 /// The most windows of a query that differ in PARTITION BY or ORDER BY. Each needs a sort of its own.
 const ORDERINGS_MAX: usize = 32;
@@ -138,41 +140,32 @@ pub(in crate::bind) struct Definition<'d> {
     /// Its name in error messages.
     pub name: &'d str,
     partition: &'d [Ast],
-    pub order: &'d [ast::OrderByExpr],
-    pub frame: Option<&'d ast::WindowFrame>,
+    pub order: &'d [ast::SortKey],
+    pub frame: Option<&'d ast::Frame>,
 }
 
 impl<'d> Definition<'d> {
-    fn named(
-        name: &ast::Ident,
-        all: &'d [ast::NamedWindowDefinition],
-        depth: usize,
-    ) -> Result<Self, SqlError> {
-        match all.iter().find(|window| same_name(&window.0.value, &name.value)) {
-            Some(ast::NamedWindowDefinition(name, ast::NamedWindowExpr::WindowSpec(clauses))) => {
-                Definition::new(&name.value, clauses, all, depth)
-            }
-            _ => Err(SqlError::new(
-                codes::NO_SUCH_WINDOW,
-                format!("Window name '{}' is not defined.", name.value),
-            )),
+    fn named(name: &str, all: &'d [(String, ast::Window)], depth: usize) -> Result<Self, SqlError> {
+        match all.iter().find(|(own, _)| same_name(own, name)) {
+            Some((name, clauses)) => Definition::new(name, clauses, all, depth),
+            _ => Err(SqlError::new(codes::NO_SUCH_WINDOW, format!("Window name '{name}' is not defined."))),
         }
     }
 
     /// `depth` counts the windows that inherit from this one.
     fn new(
         name: &'d str,
-        clauses: &'d ast::WindowSpec,
-        all: &'d [ast::NamedWindowDefinition],
+        clauses: &'d ast::Window,
+        all: &'d [(String, ast::Window)],
         depth: usize,
     ) -> Result<Self, SqlError> {
         let own = Definition {
             name,
             partition: &clauses.partition_by,
             order: &clauses.order_by,
-            frame: clauses.window_frame.as_ref(),
+            frame: clauses.frame.as_deref(),
         };
-        let Some(base) = &clauses.window_name else { return Ok(own) };
+        let Some(base) = &clauses.base else { return Ok(own) };
         if depth > all.len() {
             return Err(SqlError::new(
                 codes::WINDOW_CYCLE,
@@ -216,8 +209,8 @@ impl Binder<'_> {
     pub(super) fn window_call(
         &self,
         name: &str,
-        call: &ast::FunctionArgumentList,
-        over: &ast::WindowType,
+        call: &ast::Call,
+        over: &ast::Over,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         self.windowed(name, over, names, |names| self.window_function(name, call, names))
@@ -227,7 +220,7 @@ impl Binder<'_> {
     pub(super) fn windowed(
         &self,
         name: &str,
-        over: &ast::WindowType,
+        over: &ast::Over,
         names: &Names<'_>,
         bind: impl FnOnce(&Names<'_>) -> Result<WindowFunction, SqlError>,
     ) -> Result<Expr, SqlError> {
@@ -246,8 +239,8 @@ impl Binder<'_> {
         let names = Names { windows: None, ..*names };
         let function = bind(&names)?;
         let (partition, order, frame) = match over {
-            ast::WindowType::NamedWindow(name) => self.window(Definition::named(name, named, 0)?, &names)?,
-            ast::WindowType::WindowSpec(clauses) => {
+            ast::Over::Named(name) => self.window(Definition::named(name, named, 0)?, &names)?,
+            ast::Over::Window(clauses) => {
                 self.window(Definition::new("<unnamed window>", clauses, named, 0)?, &names)?
             }
         };
@@ -265,14 +258,14 @@ impl Binder<'_> {
     /// Checks the WINDOW clause, whether or not its windows are used, and the number of sorts that the used ones need.
     pub(in crate::bind) fn check_windows(
         &self,
-        named: &[ast::NamedWindowDefinition],
+        named: &[(String, ast::Window)],
         names: &Names<'_>,
     ) -> Result<(), SqlError> {
         let (Some(query), Some(aggregates)) = (names.frame, names.aggregates) else { return Ok(()) };
         let before = (query.given.borrow().len(), query.applied.borrow().len(), aggregates.borrow().len());
-        for (index, ast::NamedWindowDefinition(name, _)) in named.iter().enumerate() {
-            if named[..index].iter().any(|other| same_name(&other.0.value, &name.value)) {
-                let text = format!("Window '{}' is defined twice.", name.value);
+        for (index, (name, _)) in named.iter().enumerate() {
+            if named[..index].iter().any(|(other, _)| same_name(other, name)) {
+                let text = format!("Window '{name}' is defined twice.");
                 return Err(SqlError::new(codes::WINDOW_DEFINED_TWICE, text));
             }
             self.window(Definition::named(name, named, 0)?, &Names { windows: None, ..*names })?;
@@ -300,12 +293,8 @@ impl Binder<'_> {
         definition: Definition<'_>,
         names: &Names<'_>,
     ) -> Result<(Vec<Expr>, Vec<Order>, WindowFrame), SqlError> {
-        let is_position = |key: &Ast| match unwrapped(key) {
-            Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. }) => {
-                text.parse::<u64>().is_ok()
-            }
-            _ => false,
-        };
+        let is_position =
+            |key: &Ast| key.unwrapped().number().is_some_and(|text| text.parse::<u64>().is_ok());
         if definition.partition.iter().chain(definition.order.iter().map(|key| &key.expr)).any(is_position) {
             let text =
                 format!("Window '{}': ORDER BY or PARTITION BY cannot refer to a position.", definition.name);
@@ -325,7 +314,7 @@ impl Binder<'_> {
     fn window_function(
         &self,
         name: &str,
-        call: &ast::FunctionArgumentList,
+        call: &ast::Call,
         names: &Names<'_>,
     ) -> Result<WindowFunction, SqlError> {
         if let Some(kind) = AggregateKind::from_name(name) {
@@ -337,22 +326,16 @@ impl Binder<'_> {
         }
         refuse([(name == "st_collect", "function ST_COLLECT")])?;
         let wrong = || syntax_error(format_args!("{name}() with these arguments is not a window function"));
-        let plain = |argument| match argument {
-            &FunctionArg::Unnamed(FunctionArgExpr::Expr(ref expr))
-                if call.duplicate_treatment.is_none() && call.clauses.is_empty() =>
-            {
-                Ok(expr)
-            }
-            _ => Err(wrong()),
-        };
-        let arguments = call.args.iter().map(plain).collect::<Result<Vec<&Ast>, SqlError>>()?;
+        if call.distinct.is_some() || call.has_clauses() {
+            return Err(wrong());
+        }
         let count = |count: &Ast, least: u64| {
             let value = self.literal_number(count)?;
             value.as_ref().and_then(whole_number).filter(|count| *count >= least).ok_or_else(|| {
                 SqlError::new(codes::WRONG_ARGUMENTS, format!("Incorrect arguments to {name}"))
             })
         };
-        Ok(match (name, &arguments[..]) {
+        Ok(match (name, &call.arguments[..]) {
             ("row_number", []) => WindowFunction::RowNumber,
             ("rank", []) => WindowFunction::Rank,
             ("dense_rank", []) => WindowFunction::DenseRank,
@@ -378,12 +361,14 @@ impl Binder<'_> {
 
     /// The value of a literal, a placeholder or a variable; `None` for other expressions.
     pub(super) fn literal_number(&self, number: &Ast) -> Result<Option<Datum>, SqlError> {
-        let is_variable = matches!(number, Ast::Identifier(name) if name.value.starts_with('@'));
         if let Some(local) = self.local_of(number)? {
             self.volatile.set(true);
             return Ok(Some(self.values.get(local.slot).cloned().unwrap_or(Datum::Int(1))));
         }
-        if !is_variable && !matches!(number, Ast::Value(_)) {
+        if !matches!(
+            number,
+            Ast::Literal(_) | Ast::Placeholder(_) | Ast::UserVariable(_) | Ast::SystemVariable(_)
+        ) {
             return Ok(None);
         }
         Ok(match self.expr(number, &Names::none("field list"))? {
@@ -397,7 +382,7 @@ impl Binder<'_> {
 }
 
 /// Refuses a WINDOW clause that is too long, before any call follows its chains of names.
-pub(in crate::bind) fn check_named_count(named: &[ast::NamedWindowDefinition]) -> Result<(), SqlError> {
+pub(in crate::bind) fn check_named_count(named: &[(String, ast::Window)]) -> Result<(), SqlError> {
     match named.len() {
         ..=NAMED_MAX => Ok(()),
         _ => Err(SqlError::not_supported(format_args!("more than {NAMED_MAX} named windows in a query"))),

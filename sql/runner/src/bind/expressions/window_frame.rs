@@ -1,6 +1,5 @@
 //! The ROWS and RANGE clauses of windows.
 
-use sqlparser::ast::{self, Expr as Ast, WindowFrameBound, WindowFrameUnits};
 use twofold_expr::{
     error::{Code, SqlError, codes},
     expression::{Binary, Conversion, convert::exact_number, tree::Expr, typing},
@@ -12,7 +11,10 @@ use super::{
     names::Names,
     window::{Definition, whole_number},
 };
-use crate::bind::{Binder, constant, syntax_error, tree::Order};
+use crate::{
+    bind::{Binder, constant, syntax_error, tree::Order},
+    parse::ast::{Bound, Expr as Ast},
+};
 
 /// The rows of a partition that a function reads for the current row. Both bounds are inclusive.
 #[derive(Clone, PartialEq, Debug)]
@@ -71,13 +73,12 @@ impl Binder<'_> {
         order: &[Order],
         names: &Names<'_>,
     ) -> Result<WindowFrame, SqlError> {
-        use WindowFrameBound::*;
+        use Bound::*;
         let Some(frame) = window.frame else {
             return Ok(WindowFrame { start: FrameBound::Unbounded, end: FrameBound::Peers });
         };
-        let (start, end) = (&frame.start_bound, frame.end_bound.as_ref().unwrap_or(&CurrentRow));
+        let (start, end) = (&frame.start, &frame.end);
         match (start, end) {
-            _ if frame.units == WindowFrameUnits::Groups => return Err(SqlError::not_supported("GROUPS")),
             (Following(None), _) => {
                 return Err(window.error(codes::FRAME_START, "frame start cannot be UNBOUNDED FOLLOWING."));
             }
@@ -89,8 +90,8 @@ impl Binder<'_> {
             }
             _ => {}
         }
-        let counts_rows = frame.units == WindowFrameUnits::Rows;
-        let bind = |bound: &WindowFrameBound| match bound {
+        let counts_rows = frame.counts_rows;
+        let bind = |bound: &Bound| match bound {
             Preceding(None) | Following(None) => Ok(FrameBound::Unbounded),
             CurrentRow => Ok(if counts_rows { FrameBound::Rows(0) } else { FrameBound::Peers }),
             Preceding(Some(offset)) if counts_rows => Ok(FrameBound::Rows(-self.frame_rows(window, offset)?)),
@@ -102,8 +103,7 @@ impl Binder<'_> {
     }
 
     fn frame_offset(&self, offset: &Ast) -> Result<Datum, SqlError> {
-        self.literal_number(offset)?
-            .ok_or_else(|| syntax_error(format_args!("{offset} as the bound of a frame")))
+        self.literal_number(offset)?.ok_or_else(|| syntax_error("Expected: a number as the bound of a frame"))
     }
 
     fn frame_rows(&self, window: &Definition<'_>, offset: &Ast) -> Result<i64, SqlError> {
@@ -139,17 +139,16 @@ impl Binder<'_> {
             (Ast::Interval(_), true) => Err(window
                 .error(codes::FRAME_NUMERIC, "INTERVAL is not allowed with a numeric ORDER BY expression.")),
             (Ast::Interval(span), false) => {
-                let count = self.expr(&span.value, names)?;
+                let count = self.expr(&span.count, names)?;
                 if !names.is_constant(&count) {
                     return Err(window.error(codes::FRAME_NOT_CONSTANT, "a frame bound is not constant."));
                 }
-                let known = self.literal_number(&span.value)?.or_else(|| self.known_value(&count));
+                let known = self.literal_number(&span.count)?.or_else(|| self.known_value(&count));
                 if known.is_some_and(|count| !is_valid(&count)) {
                     return Err(window.illegal_bound());
                 }
-                use ast::DateTimeField::{Month, Quarter, Year};
-                let monotonic =
-                    of == SqlType::Date || !matches!(span.leading_field, Some(Month | Quarter | Year));
+
+                let monotonic = of == SqlType::Date || !matches!(&*span.unit, "month" | "quarter" | "year");
                 let value = self.later(&window.order[0].expr, span, subtracts, names)?;
                 Ok(FrameBound::Range { value, preceding, monotonic })
             }

@@ -1,6 +1,5 @@
 //! CHECKSUM TABLE, as a query. A sum does not depend on the order of the rows, and so not on their placement.
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::Level,
@@ -9,14 +8,14 @@ use twofold_expr::{
 
 use crate::{
     bind::{Binder, tree::Statement},
-    parse::{parse, text::quoted},
+    parse::{ast, parse, text::quoted},
 };
 
 impl Binder<'_> {
     /// Without `computes`, as for QUICK, every checksum is NULL: tables keep no running one.
     pub(in crate::bind) fn checksum(
         &self,
-        tables: &[ast::ObjectName],
+        tables: &[ast::Name],
         computes: bool,
     ) -> Result<Statement, SqlError> {
         self.volatile.set(true);
@@ -25,7 +24,7 @@ impl Binder<'_> {
         Binder::new(self.tables, self.session, self.now, &parsed).bind_statement()
     }
 
-    fn checksum_query(&self, written: &ast::ObjectName, computes: bool) -> Result<String, SqlError> {
+    fn checksum_query(&self, written: &ast::Name, computes: bool) -> Result<String, SqlError> {
         let name = self.shown_table(written)?;
         let label = name.to_string().replace('\\', "\\\\").replace('\'', "''");
         let select = |checksum: &str| {

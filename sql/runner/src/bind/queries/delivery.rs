@@ -1,6 +1,5 @@
 //! Queries whose rows are not simply sent: SQL_CALC_FOUND_ROWS, SELECT … INTO, and SET with subqueries.
 
-use sqlparser::ast;
 use twofold_expr::{
     aggregate::AggregateKind,
     collation::Derivation,
@@ -15,7 +14,7 @@ use crate::{
         expressions::{local::stored_member, names::Names, subquery::Frame},
         tree::{From, Output, Select, Setting, Statement},
     },
-    parse::{Syntax, VariableName},
+    parse::{Syntax, VariableName, ast},
 };
 
 /// What becomes of the rows of a statement's outermost query.
@@ -41,7 +40,7 @@ impl Binder<'_> {
         let mut select = self.query(query, None)?;
         if !self.parsed.into.is_empty() {
             select.delivery = Delivery::Assign(self.variables_of(&mut select)?);
-        } else if first_select(query).is_some_and(counts_all) {
+        } else if query.body.first_select().is_some_and(|first| first.counts_all) {
             select.delivery = Delivery::CountAll { limit: select.limit.take(), offset: select.offset.take() };
         }
         Ok(Statement::Select(Box::new(select)))
@@ -85,19 +84,17 @@ impl Binder<'_> {
 
     /// Refuses SQL_CALC_FOUND_ROWS anywhere but in the first SELECT of a statement that returns rows.
     pub(super) fn check_found_rows(&self, select: &ast::Select) -> Result<(), SqlError> {
-        if !counts_all(select) {
+        if !select.counts_all {
             return Ok(());
         }
-        let Syntax::Tree(statement) = &self.parsed.statement else { return Err(misplaced_found_rows()) };
-        let statement =
-            if let ast::Statement::Explain { statement, .. } = &**statement { statement } else { statement };
-        match &**statement {
-            ast::Statement::Query(query)
-                if first_select(query).is_some_and(|first| std::ptr::eq(first, select)) =>
-            {
-                crate::bind::refuse([(!self.parsed.into.is_empty(), "SQL_CALC_FOUND_ROWS with INTO")])
-            }
-            _ => Err(misplaced_found_rows()),
+        let query = match self.parsed.statement.explained() {
+            Syntax::Query(query) => query,
+            Syntax::CreateAs(create) => &create.query,
+            _ => return Err(misplaced_found_rows()),
+        };
+        match query.body.first_select().is_some_and(|first| std::ptr::eq(first, select)) {
+            true => crate::bind::refuse([(!self.parsed.into.is_empty(), "SQL_CALC_FOUND_ROWS with INTO")]),
+            false => Err(misplaced_found_rows()),
         }
     }
 
@@ -218,22 +215,6 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
 /// A value as a user variable holds it: a date or time becomes a string.
 pub(in crate::bind) fn variable_value(value: Expr) -> Expr {
     if value.bound_type().is_date_or_time() { value.into_string() } else { value }
-}
-
-fn counts_all(select: &ast::Select) -> bool {
-    select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.sql_calc_found_rows)
-}
-
-pub(in crate::bind) fn first_select(query: &ast::Query) -> Option<&ast::Select> {
-    let mut body = &query.body;
-    loop {
-        body = match &**body {
-            ast::SetExpr::Select(select) => return Some(select),
-            ast::SetExpr::Query(inner) => &inner.body,
-            ast::SetExpr::SetOperation { left, .. } => left,
-            _ => return None,
-        };
-    }
 }
 
 fn misplaced_found_rows() -> SqlError {

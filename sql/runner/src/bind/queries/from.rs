@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
@@ -23,11 +22,12 @@ use crate::{
             names::{Names, column_of},
             subquery::Frame,
         },
-        identifiers, refuse,
+        refuse,
         tree::{BoundTable, Evaluation},
         writes::partition_rows::selection_of,
     },
     information::DATABASE,
+    parse::ast::{self, JoinKind, SetOperation},
     privilege::Privilege,
     redis::RedisSource,
     system::table::SystemTable,
@@ -45,17 +45,6 @@ pub struct Part {
     pub all: bool,
     /// How it is combined with the result of all parts before it. The first part's is a UNION.
     pub operation: SetOperation,
-}
-
-/// How the rows of two queries are combined.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SetOperation {
-    /// The rows of both.
-    Union,
-    /// The rows that both have.
-    Intersect,
-    /// The rows that only the first has.
-    Except,
 }
 
 /// A recursive common table expression.
@@ -116,14 +105,14 @@ impl Made {
     }
 
     /// Applies the column list of a derived table or common table expression, and checks that the names differ.
-    pub(super) fn name_columns(&mut self, alias: &ast::TableAlias) -> Result<(), SqlError> {
+    pub(super) fn name_columns(&mut self, alias: &ast::Alias) -> Result<(), SqlError> {
         if !alias.columns.is_empty() && alias.columns.len() != self.columns.len() {
             let text = "In definition of view, derived table or common table expression, SELECT list and column \
                         names list have different column counts";
             return Err(SqlError::new(codes::NAME_COUNT, text));
         }
         for (column, named) in self.columns.iter_mut().zip(&alias.columns) {
-            column.0 = named.name.value.clone();
+            column.0 = named.clone();
         }
         let mut seen = BTreeSet::new();
         match self.columns.iter().find(|(name, _)| !seen.insert(name.to_lowercase())) {
@@ -439,18 +428,11 @@ impl Joined {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Inner,
-    Left,
-    Right,
-}
-
 impl Binder<'_> {
     /// FROM, and the conditions of its inner joins.
     pub(in crate::bind) fn from(
         &self,
-        list: &[ast::TableWithJoins],
+        list: &[ast::Tables],
         frame: &Frame<'_>,
     ) -> Result<(From, Vec<Expr>), SqlError> {
         let names = Names { frame: Some(frame), ..Names::none("from clause") };
@@ -467,26 +449,17 @@ impl Binder<'_> {
     fn joined(
         &self,
         sources: &mut Vec<Source>,
-        part: &ast::TableWithJoins,
+        part: &ast::Tables,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
-        let mut left = self.factor(sources, &part.relation, names)?;
+        let mut left = self.factor(sources, &part.first, names)?;
         for join in &part.joins {
-            use ast::JoinOperator as Operator;
-            let (kind, constraint) = match &join.join_operator {
-                Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
-                Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
-                Operator::Right(on) | Operator::RightOuter(on) => (Kind::Right, on),
-                Operator::StraightJoin(on) => {
-                    names.frame.inspect(|frame| frame.straight.set(true));
-                    (Kind::Inner, on)
-                }
-                Operator::FullOuter(_) => return Err(SqlError::not_supported("FULL JOIN")),
-                _ => return Err(SqlError::not_supported("this form of join")),
-            };
-            refuse([(join.global, "GLOBAL joins")])?;
-            let right = self.factor(sources, &join.relation, names)?;
-            if kind == Kind::Right {
+            let (kind, constraint) = (join.kind, &join.condition);
+            if kind == JoinKind::Straight {
+                names.frame.inspect(|frame| frame.straight.set(true));
+            }
+            let right = self.factor(sources, &join.table, names)?;
+            if kind == JoinKind::Right {
                 refuse_lateral(&sources[left.sources.clone()], &sources[right.sources.clone()])?;
             }
             left = self.join(sources, left, right, kind, constraint, names)?;
@@ -497,20 +470,18 @@ impl Binder<'_> {
     fn factor(
         &self,
         sources: &mut Vec<Source>,
-        factor: &ast::TableFactor,
+        factor: &ast::Table,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
         let offset = sources.last().map_or(0, |source| source.range().end);
         let source = match factor {
-            ast::TableFactor::NestedJoin { table_with_joins, alias: None } => {
-                return self.joined(sources, table_with_joins, names);
-            }
-            ast::TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+            ast::Table::Joined(tables) => return self.joined(sources, tables, names),
+            ast::Table::Derived { is_lateral, query: subquery, alias } => {
                 let none =
                     || SqlError::new(codes::NO_DERIVED_ALIAS, "Every derived table must have its own alias");
                 let alias = alias.as_ref().ok_or_else(none)?;
                 let (mut visible, mut star) = (&sources[..0], Vec::new());
-                if let (true, Some(frame)) = (*lateral, names.frame) {
+                if let (true, Some(frame)) = (*is_lateral, names.frame) {
                     visible = sources;
                     star.extend((0..offset).filter(|column| !frame.merged.borrow().contains(column)));
                 }
@@ -518,16 +489,21 @@ impl Binder<'_> {
                 let mut made = self.made(subquery, &Names { sources: visible, star: &star, ..*names })?;
                 made.name_columns(alias)?;
                 let evaluation = self.evaluation(&made, calls, false, None);
-                Source { evaluation, ..Source::new(alias.name.value.clone(), offset, Rows::Made(made)) }
+                Source { evaluation, ..Source::new(alias.name.clone(), offset, Rows::Made(made)) }
             }
-            ast::TableFactor::JsonTable { alias: Some(alias), json_expr, .. } if !sources.is_empty() => {
-                self.note_original(json_expr, sources, names);
-                return self.factor(sources, &super::json_table::lateral(factor, alias), names);
+            ast::Table::Json(json) if json.alias.is_some() && !sources.is_empty() => {
+                self.note_original(&json.document, sources, names);
+                let query = ast::Query::of_table(factor.clone(), 0..0);
+                return self.factor(
+                    sources,
+                    &ast::Table::Derived { is_lateral: true, query, alias: json.alias.clone() },
+                    names,
+                );
             }
-            ast::TableFactor::JsonTable { columns, .. } => {
-                let (alias, made) = self.json_table(factor, names)?;
+            ast::Table::Json(json) => {
+                let (alias, made) = self.json_table(json, names)?;
                 Source {
-                    derivations: self.json_collations(columns)?,
+                    derivations: super::json_table::collations(&json.rows)?,
                     ..Source::new(alias, offset, Rows::Made(made))
                 }
             }
@@ -582,23 +558,23 @@ impl Binder<'_> {
     /// The name and the alias of a table; `None` for DUAL.
     pub(in crate::bind) fn named(
         &self,
-        factor: &ast::TableFactor,
+        factor: &ast::Table,
     ) -> Result<Option<(TableName, Option<String>)>, SqlError> {
-        let ast::TableFactor::Table { name, alias, .. } = factor else {
+        let ast::Table::Named(ast::NamedTable { name, alias, .. }) = factor else {
             return Err(SqlError::not_supported("this form of table reference"));
         };
-        check_table_options(factor)?;
-        if name.to_string().eq_ignore_ascii_case("dual") {
+        check_alias(alias)?;
+        if name.is_keyword("dual") {
             return Ok(None);
         }
-        let alias = alias.as_ref().map(|alias| alias.name.value.clone());
+        let alias = alias.as_ref().map(|alias| alias.name.clone());
         let named = self.table_name(name).or_else(|error| self.shown_to_all(name).ok_or(error));
         Ok(Some((named?, alias)))
     }
 
     /// A system table whose rows are chosen by who reads it, so that nobody needs rights for it.
-    fn shown_to_all(&self, name: &ast::ObjectName) -> Option<TableName> {
-        let [database, table] = identifiers(name).ok()?[..] else { return None };
+    fn shown_to_all(&self, name: &ast::Name) -> Option<TableName> {
+        let [database, table] = name.parts()[..] else { return None };
         let name = TableName { database: database.to_owned(), table: table.to_owned() };
         self.is_public(&name).then_some(name)
     }
@@ -627,30 +603,30 @@ impl Binder<'_> {
         sources: &[Source],
         left: Joined,
         right: Joined,
-        kind: Kind,
-        constraint: &ast::JoinConstraint,
+        kind: JoinKind,
+        constraint: &ast::JoinCondition,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
         let all = left.sources.start..right.sources.end;
         let mut star = [&left.star[..], &right.star].concat();
-        if kind == Kind::Right && !matches!(constraint, ast::JoinConstraint::On(_)) {
+        if kind == JoinKind::Right && !matches!(constraint, ast::JoinCondition::On(_)) {
             star.rotate_left(left.star.len());
         }
         let mut on = Vec::new();
         match constraint {
-            ast::JoinConstraint::On(condition) => {
+            ast::JoinCondition::On(condition) => {
                 let names =
                     Names { sources: &sources[all.clone()], star: &star, clause: "on clause", ..*names };
                 on.extend_from_slice(self.filter(condition, &names)?.conjuncts());
             }
-            ast::JoinConstraint::None if kind == Kind::Inner => {}
-            ast::JoinConstraint::None => {
+            ast::JoinCondition::None if matches!(kind, JoinKind::Inner | JoinKind::Straight) => {}
+            ast::JoinCondition::None => {
                 let text = "You have an error in your SQL syntax: an outer join without a condition";
                 return Err(SqlError::new(codes::SYNTAX, text));
             }
-            ast::JoinConstraint::Using(_) | ast::JoinConstraint::Natural => {
+            ast::JoinCondition::Using(_) | ast::JoinCondition::Natural => {
                 // A right join is a left join with its sides exchanged, in the order of its columns too.
-                let (first, second) = if kind == Kind::Right { (&right, &left) } else { (&left, &right) };
+                let (first, second) = if kind == JoinKind::Right { (&right, &left) } else { (&left, &right) };
                 let common = common_columns(sources, first, second, constraint)?;
                 let mut kept = Vec::with_capacity(common.len());
                 for ((left, left_type), (right, right_type)) in common {
@@ -676,13 +652,13 @@ impl Binder<'_> {
             }
         }
         let (outer, inner) = match kind {
-            Kind::Inner => {
+            JoinKind::Inner | JoinKind::Straight => {
                 let items = [left.items, right.items].concat();
                 let conditions = [left.conditions, right.conditions, on].concat();
                 return Ok(Joined { items, conditions, star, sources: all });
             }
-            Kind::Left => (left, right),
-            Kind::Right => (right, left),
+            JoinKind::Left => (left, right),
+            JoinKind::Right => (right, left),
         };
         let mut items = outer.items;
         items.push(Item::Left { items: inner.items, on: [inner.conditions, on].concat() });
@@ -690,30 +666,9 @@ impl Binder<'_> {
     }
 }
 
-/// Refuses the unsupported clauses after the name of a table.
-pub(super) fn check_table_options(factor: &ast::TableFactor) -> Result<(), SqlError> {
-    let ast::TableFactor::Table {
-        name: _,
-        alias,
-        args,
-        with_hints,
-        version,
-        with_ordinality,
-        partitions: _,
-        json_path,
-        sample,
-        index_hints: _,
-    } = factor
-    else {
-        return Ok(());
-    };
-    refuse([
-        (args.is_some(), "table functions"),
-        (version.is_some(), "table versions"),
-        (*with_ordinality, "WITH ORDINALITY"),
-        (json_path.is_some() || sample.is_some() || !with_hints.is_empty(), "this form of table reference"),
-        (alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "column aliases for a table"),
-    ])
+/// Only a derived table can rename its columns.
+pub(super) fn check_alias(alias: &Option<ast::Alias>) -> Result<(), SqlError> {
+    refuse([(alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "column aliases for a table")])
 }
 
 /// The right side of a RIGHT JOIN is read first, so its LATERAL tables cannot see the left side.
@@ -736,16 +691,13 @@ fn common_columns(
     sources: &[Source],
     left: &Joined,
     right: &Joined,
-    constraint: &ast::JoinConstraint,
+    constraint: &ast::JoinCondition,
 ) -> Result<Vec<Common>, SqlError> {
     const CLAUSE: &str = "from clause";
     let of =
         |side: &Joined, name: &str| column_of(&sources[side.sources.clone()], &side.star, &[], name, CLAUSE);
     let wanted: Vec<String> = match constraint {
-        ast::JoinConstraint::Using(names) => {
-            let one = |name: &ast::ObjectName| crate::bind::identifier(name);
-            names.iter().map(one).collect::<Result<_, SqlError>>()?
-        }
+        ast::JoinCondition::Using(names) => names.clone(),
         _ => {
             let visible_name = |column: &usize| {
                 let source = sources.iter().find(|source| source.range().contains(column))?;

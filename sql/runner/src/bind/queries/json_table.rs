@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
@@ -17,150 +16,133 @@ use twofold_expr::{
 use crate::{
     bind::{
         Binder,
-        definitions::{charset::CharsetClauses, check_text, view_text::ViewText},
-        expressions::{data_type::column_type, json, names::Names},
+        definitions::{charset::CharsetClauses, view_text::ViewText},
+        expressions::{json, names::Names},
         syntax_error,
         tree::{Made, What},
     },
-    parse::{query_of_table, text::quoted},
+    parse::{
+        ast::{self, Fallback, Literal},
+        text::quoted,
+    },
 };
 
 impl Binder<'_> {
     /// JSON_TABLE as the first source of a query, where its document can read only the enclosing queries.
     pub(in crate::bind) fn json_table(
         &self,
-        factor: &TableFactor,
+        json: &ast::JsonTable,
         names: &Names<'_>,
     ) -> Result<(String, Made), SqlError> {
-        let TableFactor::JsonTable { json_expr, json_path, columns, alias: Some(alias) } = factor else {
+        let Some(alias) = &json.alias else {
             return Err(SqlError::new(
                 codes::TABLE_FUNCTION_ALIAS,
                 "Every table function must have an alias",
             ));
         };
         let names = Names { clause: "a table function argument", ..*names };
-        let document = json::document(self.expr(json_expr, &names)?, 0, "json_table");
+        let document = json::document(self.expr(&json.document, &names)?, 0, "json_table");
         let mut reads_answer = false;
         document.each_column(&mut |_| reads_answer = true);
         crate::bind::refuse([(reads_answer, "a correlated subquery as the document of JSON_TABLE")])?;
-        let table = table(json_path, columns)?;
+        let table = table(&json.rows)?;
         // This checks the paths and the defaults.
         table.rows(&Datum::Null, &Context::default())?;
         let mut made =
             Made { columns: table.result_columns(), what: What::Json(Box::new(document), Arc::new(table)) };
         self.count_nodes(made.columns.len())?;
         made.name_columns(alias)?;
-        Ok((alias.name.value.clone(), made))
+        Ok((alias.name.clone(), made))
     }
+}
 
-    /// How the values of each column compare.
-    pub(super) fn json_collations(&self, columns: &[JsonTableColumn]) -> Result<Vec<Derivation>, SqlError> {
-        let (declared, mut all) = (&self.parsed.mysql.json_charsets, Vec::new());
-        for column in columns {
-            match column {
-                JsonTableColumn::Nested(nested) => all.extend(self.json_collations(&nested.columns)?),
-                JsonTableColumn::Named(named)
-                    if let Some((_, names)) =
-                        declared.iter().find(|(at, _)| *at == named.name.span.start) =>
-                {
-                    let [charset, collation] = names
-                        .each_ref()
-                        .map(|name| Some(name.as_ref()?.0.first()?.as_ident()?.value.clone()));
-                    let collation = CharsetClauses { charset, collation }.resolve()?;
-                    let collation =
-                        collation.filter(|own| twofold_expr::collation::charset(*own).name == "utf8mb4");
-                    let other =
-                        || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
-                    all.push(Derivation::Implicit(collation.ok_or_else(other)?));
-                }
-                _ => all.push(Derivation::LITERAL),
+/// The collations of the columns.
+pub(super) fn collations(rows: &ast::JsonRows) -> Result<Vec<Derivation>, SqlError> {
+    let mut all = Vec::new();
+    for column in &rows.columns {
+        match column {
+            ast::JsonColumn::Nested(nested) => all.extend(collations(nested)?),
+            ast::JsonColumn::Value(column) if column.charset.is_some() || column.collation.is_some() => {
+                let collation =
+                    CharsetClauses { charset: column.charset.clone(), collation: column.collation.clone() }
+                        .resolve()?;
+                let collation =
+                    collation.filter(|own| twofold_expr::collation::charset(*own).name == "utf8mb4");
+                let other = || SqlError::not_supported("a character set other than utf8mb4 in JSON_TABLE");
+                all.push(Derivation::Implicit(collation.ok_or_else(other)?));
             }
+            _ => all.push(Derivation::LITERAL),
         }
-        Ok(all)
     }
+    Ok(all)
 }
 
-/// JSON_TABLE after other sources, whose columns it can read: `LATERAL (SELECT * FROM JSON_TABLE(…) alias) alias`.
-pub(in crate::bind) fn lateral(factor: &TableFactor, alias: &ast::TableAlias) -> TableFactor {
-    let (subquery, alias) = (query_of_table(factor.clone()), Some(alias.clone()));
-    TableFactor::Derived { lateral: true, subquery, alias, sample: None }
+fn string(literal: &Literal) -> Result<String, SqlError> {
+    let other = || syntax_error(format_args!("Expected: a string in JSON_TABLE, found: {literal}"));
+    literal.text().map(str::to_owned).ok_or_else(other)
 }
 
-fn string(literal: &ast::ValueWithSpan) -> Result<String, SqlError> {
-    literal
-        .clone()
-        .into_string()
-        .ok_or_else(|| syntax_error(format_args!("Expected: a string in JSON_TABLE, found: {literal}")))
+fn table(rows: &ast::JsonRows) -> Result<JsonTable, SqlError> {
+    Ok(JsonTable {
+        path: string(&rows.path)?,
+        columns: rows.columns.iter().map(column).collect::<Result<_, _>>()?,
+    })
 }
 
-fn table(path: &ast::ValueWithSpan, columns: &[JsonTableColumn]) -> Result<JsonTable, SqlError> {
-    Ok(JsonTable { path: string(path)?, columns: columns.iter().map(column).collect::<Result<_, _>>()? })
-}
-
-fn column(column: &JsonTableColumn) -> Result<JsonColumn, SqlError> {
-    let fallback = |clause: &Option<JsonTableColumnErrorHandling>| match clause {
-        None | Some(JsonTableColumnErrorHandling::Null) => Ok(Some("null".to_owned())),
-        Some(JsonTableColumnErrorHandling::Default(literal)) => string(literal).map(Some),
-        Some(JsonTableColumnErrorHandling::Error) => Ok(None),
+fn column(column: &ast::JsonColumn) -> Result<JsonColumn, SqlError> {
+    let fallback = |clause: &Option<Fallback<Literal>>| match clause {
+        None | Some(Fallback::Null) => Ok(Some("null".to_owned())),
+        Some(Fallback::Default(literal)) => string(literal).map(Some),
+        Some(Fallback::Error) => Ok(None),
     };
     Ok(match column {
-        JsonTableColumn::ForOrdinality(name) => JsonColumn::Ordinal(name.value.clone()),
-        JsonTableColumn::Nested(nested) => JsonColumn::Nested(table(&nested.path, &nested.columns)?),
-        JsonTableColumn::Named(named) => {
-            let sql_type = column_type(&named.name.value, &named.r#type)?;
+        ast::JsonColumn::Ordinal(name) => JsonColumn::Ordinal(name.clone()),
+        ast::JsonColumn::Nested(nested) => JsonColumn::Nested(table(nested)?),
+        ast::JsonColumn::Value(column) => {
+            let sql_type = column.type_name.column_type(&column.name)?;
             crate::bind::refuse([(
                 matches!(sql_type, SqlType::Enum(_) | SqlType::Bit(_)),
                 "ENUM, SET and BIT columns in JSON_TABLE",
             )])?;
             JsonColumn::Value(ValueColumn {
-                name: named.name.value.clone(),
+                name: column.name.clone(),
                 sql_type,
-                path: string(&named.path)?,
-                tests_existence: named.exists,
-                on_empty: fallback(&named.on_empty)?,
-                on_error: fallback(&named.on_error)?,
+                path: string(&column.path)?,
+                tests_existence: column.tests_existence,
+                on_empty: fallback(&column.fallbacks[0])?,
+                on_error: fallback(&column.fallbacks[1])?,
             })
         }
     })
 }
 
 /// A path and its columns in the canonical text of a view.
-pub(in crate::bind) fn columns_text(
-    path: &ast::ValueWithSpan,
-    columns: &[JsonTableColumn],
-    view: ViewText<'_>,
-) -> Result<String, SqlError> {
-    let texts = columns.iter().map(|column| match column {
-        JsonTableColumn::ForOrdinality(name) => Ok(format!("{} for ordinality", quoted(&name.value))),
-        JsonTableColumn::Nested(nested) => {
-            Ok(format!("nested path {}", columns_text(&nested.path, &nested.columns, view)?))
-        }
-        JsonTableColumn::Named(named) => column_text(named, view),
+pub(in crate::bind) fn rows_text(rows: &ast::JsonRows, view: ViewText<'_>) -> Result<String, SqlError> {
+    let texts = rows.columns.iter().map(|column| match column {
+        ast::JsonColumn::Ordinal(name) => Ok(format!("{} for ordinality", quoted(name))),
+        ast::JsonColumn::Nested(nested) => Ok(format!("nested path {}", rows_text(nested, view)?)),
+        ast::JsonColumn::Value(column) => column_text(column, view),
     });
-    let texts = texts.collect::<Result<Vec<_>, SqlError>>()?;
-    Ok(format!("{} columns ({})", check_text::string(&string(path)?), texts.join(", ")))
+    Ok(format!("{} columns ({})", rows.path, texts.collect::<Result<Vec<_>, SqlError>>()?.join(", ")))
 }
 
-fn column_text(column: &ast::JsonTableNamedColumn, view: ViewText<'_>) -> Result<String, SqlError> {
-    let literal = |text| string(text).map(|text| check_text::string(&text));
-    let sql_type = column_type(&column.name.value, &column.r#type)?;
-    let mut text = format!("{} {sql_type}", quoted(&column.name.value));
-    let clauses = view.parsed.mysql.json_charsets.iter().find(|(at, _)| *at == column.name.span.start);
-    if clauses.is_some() || sql_type.is_text() && sql_type != SqlType::Json && view.has_default_collation {
+fn column_text(column: &ast::JsonValueColumn, view: ViewText<'_>) -> Result<String, SqlError> {
+    let sql_type = column.type_name.column_type(&column.name)?;
+    let mut text = format!("{} {sql_type}", quoted(&column.name));
+    let has_clauses = column.charset.is_some() || column.collation.is_some();
+    if has_clauses || sql_type.is_text() && sql_type != SqlType::Json && view.has_default_collation {
         text += " character set utf8mb4";
     }
-    if let Some((_, [_, Some(collation)])) = clauses {
+    if let Some(collation) = &column.collation {
         text += &format!(" collate {collation}");
     }
-    text += &format!("{} path {}", if column.exists { " exists" } else { "" }, literal(&column.path)?);
-    for (handling, event) in [(&column.on_empty, "empty"), (&column.on_error, "error")] {
-        text += &match handling {
+    text += &format!("{} path {}", if column.tests_existence { " exists" } else { "" }, column.path);
+    for (fallback, event) in column.fallbacks.iter().zip(["empty", "error"]) {
+        text += &match fallback {
             None => continue,
-            Some(JsonTableColumnErrorHandling::Null) => format!(" null on {event}"),
-            Some(JsonTableColumnErrorHandling::Error) => format!(" error on {event}"),
-            Some(JsonTableColumnErrorHandling::Default(value)) => {
-                format!(" default {} on {event}", literal(value)?)
-            }
+            Some(Fallback::Null) => format!(" null on {event}"),
+            Some(Fallback::Error) => format!(" error on {event}"),
+            Some(Fallback::Default(value)) => format!(" default {value} on {event}"),
         };
     }
     Ok(text)

@@ -1,15 +1,13 @@
 //! Locking clauses and LOCK TABLES.
 
-use sqlparser::ast;
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::message::WhenLocked;
 
 use crate::{
     bind::{
-        Binder, Lock, TableName, Transaction, identifiers,
+        Binder, Lock, TableName, Transaction,
         tree::{BoundTable, Given, Made, Rows, Select, Source, What},
     },
-    parse::flush::Flush,
+    parse::{ast, flush::Flush},
     privilege::Privilege,
 };
 
@@ -29,15 +27,8 @@ impl Binder<'_> {
         clause: &ast::LockClause,
         select: &mut Select,
     ) -> Result<(), SqlError> {
-        let lock = match clause.lock_type {
-            ast::LockType::Share => Lock::Shared,
-            ast::LockType::Update => Lock::Exclusive,
-        };
-        let when_locked = match clause.nonblock {
-            None => WhenLocked::Wait,
-            Some(ast::NonBlock::Nowait) => WhenLocked::Fail,
-            Some(ast::NonBlock::SkipLocked) => WhenLocked::Skip,
-        };
+        let (lock, when_locked) =
+            (if clause.is_exclusive { Lock::Exclusive } else { Lock::Shared }, clause.when_locked);
         let check =
             |source: &Source| if lock == Lock::Exclusive { self.require_locking(source) } else { Ok(()) };
         let Some(name) = &clause.of else {
@@ -45,7 +36,7 @@ impl Binder<'_> {
             select.add_lock(lock, when_locked);
             return Ok(());
         };
-        let parts = identifiers(name)?;
+        let parts = name.parts();
         let Some(source) = select.from.sources.iter_mut().find(|source| source.is_meant(&parts)) else {
             let text = format!("Unresolved table name `{}` in locking clause.", parts.join("`.`"));
             return Err(SqlError::new(codes::UNRESOLVED_TABLE_LOCK, text));
@@ -61,7 +52,7 @@ impl Binder<'_> {
 
     pub(in crate::bind) fn flush(&self, flush: &Flush) -> Result<Transaction, SqlError> {
         self.session.require(Privilege::Reload)?;
-        let lock = |name: &ast::ObjectName| {
+        let lock = |name: &ast::Name| {
             let name = self.table_name(name)?;
             self.session.require_on_database(Privilege::LockTables, &name.database)?;
             self.require(Privilege::Select, &name)?;
@@ -75,16 +66,15 @@ impl Binder<'_> {
     }
 
     /// LOCK TABLES. A view stands for all tables that it reads.
-    pub(in crate::bind) fn lock_tables(&self, tables: &[ast::LockTable]) -> Result<Transaction, SqlError> {
+    pub(in crate::bind) fn lock_tables(&self, tables: &[(ast::Name, bool)]) -> Result<Transaction, SqlError> {
         let mut locks = Vec::new();
-        for (at, table) in tables.iter().enumerate() {
-            let database = self.parsed.mysql.locked_databases.get(at).into_iter().flatten();
-            let name = self.table_name(&Vec::from_iter(database.chain([&table.table]).cloned()).into())?;
+        for &(ref table, is_write) in tables {
+            let name = self.table_name(table)?;
             if !self.has_temporary(&name) {
                 self.session.require_on_database(Privilege::LockTables, &name.database)?;
             }
             self.require(Privilege::Select, &name)?;
-            let is_write = matches!(table.lock_type, ast::LockTableType::Write { .. });
+
             let Some(view) = self.expand_view(&name)? else {
                 locks.push(TableLock { name: self.table_of(name, None)?.name, is_write });
                 continue;

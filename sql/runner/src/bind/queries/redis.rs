@@ -43,7 +43,7 @@ impl Binder<'_> {
     pub(super) fn table_rows(&self, table: BoundTable) -> Result<Rows, SqlError> {
         let definition = table.schema.def();
         if !(row_expiry::is_always_shown(definition) || self.session.is_dumping)
-            || !self.parsed.selects(row_expiry::COLUMN)
+            || !self.parsed.selects_expiry
             || definition.column_index(row_expiry::COLUMN).is_some()
         {
             return Ok(Rows::Table(table));

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::{Code, SqlError, codes},
@@ -27,9 +26,9 @@ use crate::{
             subquery::{Apply, Frame, Given},
             window::check_named_count,
         },
-        refuse,
         tree::{Delivery, Window},
     },
+    parse::ast,
     wire::result::ResultColumn,
 };
 
@@ -181,49 +180,17 @@ impl Binder<'_> {
         query: &ast::Query,
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
-        let ast::Query {
-            with,
-            body,
-            order_by,
-            limit_clause,
-            fetch,
-            locks,
-            for_clause,
-            settings,
-            format_clause,
-            pipe_operators,
-        } = query;
-        refuse([
-            (fetch.is_some(), "FETCH"),
-            (for_clause.is_some(), "FOR in queries"),
-            (settings.is_some(), "SETTINGS"),
-            (format_clause.is_some(), "FORMAT"),
-            (!pipe_operators.is_empty(), "pipes"),
-        ])?;
-        let bind = |parent: Option<&Names<'_>>| match &**body {
-            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), parent),
-            ast::SetExpr::Query(inner) if order_by.is_none() && limit_clause.is_none() => {
-                self.query(inner, parent)
-            }
-            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Query(_) | ast::SetExpr::Values(_) => {
-                self.union(body, order_by.as_ref(), parent)
-            }
-
-            _ => Err(SqlError::not_supported("this form of query")),
+        let bind = |parent: Option<&Names<'_>>| match &query.body {
+            ast::Body::Select(select) => self.select(select, &query.order_by, parent),
+            ast::Body::Query(inner) if !query.is_ordered_or_limited() => self.query(inner, parent),
+            body => self.union(body, &query.order_by, parent),
         };
-        let mut bound = self.deeper(QUERY_DEPTH, || self.with(with.as_ref(), parent, bind))?;
-        (bound.limit, bound.offset) = match limit_clause {
-            None => (bound.limit, bound.offset),
-            Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) => {
-                refuse([(!limit_by.is_empty(), "LIMIT BY")])?;
-                let offset = offset.as_ref().map(|offset| &offset.value);
-                (self.count(limit.as_ref())?, self.count(offset)?)
-            }
-            Some(ast::LimitClause::OffsetCommaLimit { offset, limit }) => {
-                (self.count(Some(limit))?, self.count(Some(offset))?)
-            }
-        };
-        for clause in locks {
+        let mut bound = self.deeper(QUERY_DEPTH, || self.with(query.with.as_ref(), parent, bind))?;
+        if query.limit.is_some() || query.offset.is_some() {
+            (bound.limit, bound.offset) =
+                (self.count(query.limit.as_ref())?, self.count(query.offset.as_ref())?);
+        }
+        for clause in &query.locks {
             self.locking_clause(clause, &mut bound)?;
         }
         Ok(bound)
@@ -239,43 +206,33 @@ impl Binder<'_> {
             bound @ (Expr::Parameter(_) | Expr::Constant(Datum::Int(0..) | Datum::UInt(_), _)) => {
                 Ok(Some(bound))
             }
-            _ => Err(SqlError::new(
-                codes::SYNTAX,
-                format!("You have an error in your SQL syntax: LIMIT {count}"),
-            )),
+            _ => Err(crate::bind::syntax_error("LIMIT takes integers that are not negative")),
         }
     }
 
     pub(in crate::bind) fn select(
         &self,
         select: &ast::Select,
-        order_by: Option<&ast::OrderBy>,
+        order_by: &[ast::SortKey],
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
-        check_clauses(select)?;
+        check_named_count(&select.windows)?;
         self.check_found_rows(select)?;
-        let distinct = match &select.distinct {
-            None | Some(ast::Distinct::All) => false,
-            Some(ast::Distinct::Distinct) => true,
-            Some(ast::Distinct::On(_)) => return Err(SqlError::not_supported("DISTINCT ON")),
-        };
+        let distinct = select.is_distinct;
         let frame = Frame { parent, ..Frame::default() };
         let (mut from, conditions) = self.from(&select.from, &frame)?;
-        from.straight |= select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.straight_join);
+        from.straight |= select.is_straight;
         let of = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
         // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
-        let filter = select
-            .selection
-            .as_ref()
-            .map(|filter| self.where_clause(filter, &from.items, &of("where clause")));
+        let filter =
+            select.filter.as_ref().map(|filter| self.where_clause(filter, &from.items, &of("where clause")));
         let filter_answers = frame.applied.borrow().len();
-        let (aggregates, windows) = (RefCell::new(Vec::new()), Some(&select.named_window[..]));
+        let (aggregates, windows) = (RefCell::new(Vec::new()), Some(&select.windows[..]));
         let fields = Names { aggregates: Some(&aggregates), windows, ..of("field list") };
         let output = self.output(select, &from, &fields)?;
         self.count_nodes(QUERY_SIZE + output.len() + from.width())?;
         let filter = filter.transpose()?;
-        let (keys, rollup) =
-            self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
+        let (keys, rollup) = self.group_keys(select, &Names { selected: &output, ..of(GROUP_BY) })?;
         let names = |clause| Names { clause, selected: &output, keys: &keys, ..fields };
         let having = select
             .having
@@ -283,7 +240,7 @@ impl Binder<'_> {
             .map(|having| self.filter(having, &Names { windows: None, ..names(HAVING) }));
         let having = having.transpose()?;
         let is_grouped = !keys.is_empty() || !aggregates.borrow().is_empty();
-        let order = self.order(order_by, &names(ORDER_BY))?;
+        let order = self.order_list(order_by, &names(ORDER_BY))?;
         if !rollup && !frame.groupings.borrow().is_empty() {
             return Err(misplaced_aggregate());
         }
@@ -291,7 +248,7 @@ impl Binder<'_> {
             let target = "the result of a non-aggregated query";
             return Err(aggregate_in_order(&order, codes::AGGREGATE_ONLY_IN_ORDER, target));
         }
-        self.check_windows(&select.named_window, &fields)?;
+        self.check_windows(&select.windows, &fields)?;
         let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).derivation(key)?));
         let collations = keys.iter().map(collation).collect::<Result<Vec<_>, SqlError>>()?;
         // Groups are distinct already if all their keys are selected.
@@ -318,7 +275,7 @@ impl Binder<'_> {
             bound.require(having);
         }
         let is_plain = !is_grouped && bound.windows.is_empty();
-        if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_none()) {
+        if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_empty()) {
             bound.order = crate::bind::expressions::search::by_relevance(filter, &bound.from.sources);
         }
         if !is_grouped && bound.distinct.is_none() && !bound.order.is_empty() {
@@ -330,27 +287,16 @@ impl Binder<'_> {
 
     fn output(&self, select: &ast::Select, from: &From, names: &Names<'_>) -> Result<Vec<Output>, SqlError> {
         let mut output = Vec::new();
-        for (index, item) in select.projection.iter().enumerate() {
+        for item in &select.items {
             check_width(output.len() + 1)?;
-            let (expr, alias) = match item {
-                ast::SelectItem::UnnamedExpr(expr) => (expr, None),
-                ast::SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.value.clone())),
-                ast::SelectItem::Wildcard(_) => {
-                    output.extend(self.note_wildcard(item, from, self.all_columns(from, None, names)?));
+            let (expr, alias, label) = match item {
+                ast::SelectItem::Expr { expr, alias, label } => (expr, alias.clone(), label),
+                ast::SelectItem::All { table, .. } => {
+                    let columns =
+                        self.all_columns(from, table.as_ref().map(ast::Name::parts).as_deref(), names)?;
+                    output.extend(self.note_wildcard(item, from, columns));
                     continue;
                 }
-                ast::SelectItem::QualifiedWildcard(
-                    ast::SelectItemQualifiedWildcardKind::ObjectName(name),
-                    _,
-                ) => {
-                    output.extend(self.note_wildcard(
-                        item,
-                        from,
-                        self.all_columns(from, Some(&crate::bind::identifiers(name)?), names)?,
-                    ));
-                    continue;
-                }
-                _ => return Err(SqlError::not_supported(item)),
             };
             let bound = self.expr(expr, &Names { selected: &output, ..*names })?;
             let column = match &bound {
@@ -358,7 +304,7 @@ impl Binder<'_> {
                 _ => None,
             };
             let declared = || from.source_of(column?).and_then(|(source, at)| source.fixed_label(at));
-            let name = alias.or_else(declared).unwrap_or_else(|| self.parsed.label(select, index, expr));
+            let name = alias.or_else(declared).unwrap_or_else(|| label.clone());
             let derivation = names.derivation(&bound)?;
             output.push(Output { name, expr: bound, column, derivation });
         }
@@ -368,19 +314,8 @@ impl Binder<'_> {
     }
 
     /// The keys of GROUP BY, and whether it has ROLLUP.
-    fn group_keys(
-        &self,
-        group_by: &ast::GroupByExpr,
-        names: &Names<'_>,
-    ) -> Result<(Vec<Expr>, bool), SqlError> {
-        let ast::GroupByExpr::Expressions(list, modifiers) = group_by else {
-            return Err(SqlError::not_supported("GROUP BY ALL"));
-        };
-        refuse([(
-            modifiers.iter().any(|modifier| *modifier != ast::GroupByWithModifier::Rollup),
-            "CUBE and GROUPING SETS",
-        )])?;
-        let rollup = !modifiers.is_empty();
+    fn group_keys(&self, select: &ast::Select, names: &Names<'_>) -> Result<(Vec<Expr>, bool), SqlError> {
+        let (list, rollup) = (&select.group_by, select.is_rollup);
         if rollup && list.len() > ROLLUP_KEYS_MAX {
             return Err(SqlError::not_supported(format_args!("ROLLUP of more than {ROLLUP_KEYS_MAX} keys")));
         }
@@ -389,39 +324,16 @@ impl Binder<'_> {
     }
 
     /// The keys of ORDER BY.
-    pub(in crate::bind) fn order(
-        &self,
-        order_by: Option<&ast::OrderBy>,
-        names: &Names<'_>,
-    ) -> Result<Vec<Order>, SqlError> {
-        let list = match order_by {
-            None => return Ok(Vec::new()),
-            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(list), interpolate: None }) => list,
-            Some(_) => return Err(SqlError::not_supported("this form of ORDER BY")),
-        };
-        self.order_list(list, names)
-    }
-
-    /// The keys of ORDER BY.
     pub(in crate::bind) fn order_list(
         &self,
-        list: &[ast::OrderByExpr],
+        list: &[ast::SortKey],
         names: &Names<'_>,
     ) -> Result<Vec<Order>, SqlError> {
-        let key = |order: &ast::OrderByExpr| {
-            refuse([
-                (order.options.nulls_first.is_some(), "NULLS FIRST"),
-                (order.with_fill.is_some(), "WITH FILL"),
-            ])?;
-            let descending = match &order.options.sort {
-                None | Some(ast::OrderBySort::Asc) => false,
-                Some(ast::OrderBySort::Desc) => true,
-                Some(_) => return Err(SqlError::not_supported("ORDER BY USING")),
-            };
+        let key = |order: &ast::SortKey| {
             let expr = self.sort_or_group_key(&order.expr, names)?;
             let collation = self.collation(names.derivation(&expr)?);
             let expr = names.sort_key(expr, collation);
-            Ok(Order { expr, descending })
+            Ok(Order { expr, descending: order.is_descending })
         };
         list.iter().map(key).collect()
     }
@@ -477,48 +389,4 @@ impl Binder<'_> {
             }
         }
     }
-}
-
-/// Refuses what other dialects have, and MySQL's that is not supported.
-fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
-    let ast::Select {
-        select_token: _,
-        optimizer_hints: _,
-        distinct: _,
-        select_modifiers: _,
-        top,
-        top_before_distinct: _,
-        projection: _,
-        exclude,
-        into,
-        from: _,
-        lateral_views,
-        prewhere,
-        selection: _,
-        connect_by,
-        group_by: _,
-        cluster_by,
-        distribute_by,
-        sort_by,
-        having: _,
-        named_window,
-        qualify,
-        window_before_qualify: _,
-        value_table_mode,
-        flavor,
-    } = select;
-    check_named_count(named_window)?;
-    refuse([
-        (into.is_some(), "SELECT INTO"),
-        (
-            top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(),
-            "this form of SELECT",
-        ),
-        (
-            !lateral_views.is_empty() || !connect_by.is_empty() || value_table_mode.is_some(),
-            "this form of SELECT",
-        ),
-        (!cluster_by.is_empty() || !distribute_by.is_empty() || !sort_by.is_empty(), "this form of SELECT"),
-        (*flavor != ast::SelectFlavor::Standard, "this form of SELECT"),
-    ])
 }

@@ -2,7 +2,6 @@
 
 use std::{cell::RefCell, collections::BTreeSet};
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
@@ -12,22 +11,25 @@ use twofold_expr::{
 use twofold_proto::{collation::Strength, message::WhenLocked};
 
 use super::{
-    from::{From, Made, Part, Rows, SetOperation, Source, What},
+    from::{From, Made, Part, Rows, Source, What},
     select::{Lock, Select, aggregate_in_order},
 };
-use crate::bind::{
-    Binder,
-    expressions::{
-        names::{Names, ORDER_BY},
-        subquery::Frame,
+use crate::{
+    bind::{
+        Binder,
+        expressions::{
+            names::{Names, ORDER_BY},
+            subquery::Frame,
+        },
+        refuse,
+        tree::{BoundTable, Given, Output},
     },
-    refuse, syntax_error,
-    tree::{BoundTable, Given, Output},
+    parse::ast::{self, SetOperation},
 };
 
 /// An operand of a chain of set operations.
 pub(in crate::bind) struct Operand<'q> {
-    pub query: &'q ast::SetExpr,
+    pub query: &'q ast::Body,
     /// How it is combined with the operands before it.
     pub operation: SetOperation,
     all: bool,
@@ -118,23 +120,23 @@ impl Binder<'_> {
     /// A set operation, VALUES, or a query in parentheses: selects from what its operands give.
     pub(in crate::bind) fn union(
         &self,
-        body: &ast::SetExpr,
-        order_by: Option<&ast::OrderBy>,
+        body: &ast::Body,
+        order_by: &[ast::SortKey],
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
         let frame = Frame { parent, ..Frame::default() };
         let around = Names { frame: Some(&frame), ..Names::none("field list") };
-        let operands = operands(body)?;
+        let operands = operands(body);
         let made = match around.recursion_of(body) {
             Some(recursion) => self.recursive(recursion, &operands, &around)?,
-            None if let ast::SetExpr::Values(values) = body => self.table_of_values(values, &around)?,
+            None if let ast::Body::Values(values) = body => self.table_of_values(values, &around)?,
             None => {
                 let parts = operands.iter().map(|operand| self.operand(operand, &around));
                 self.combined(parts.collect::<Result<_, _>>()?)?
             }
         };
         refuse([(
-            matches!(made.what, What::Recursive(_)) && order_by.is_some(),
+            matches!(made.what, What::Recursive(_)) && !order_by.is_empty(),
             "ORDER BY over UNION in recursive Common Table Expression",
         )])?;
         let select = Select::of_made(made);
@@ -152,7 +154,7 @@ impl Binder<'_> {
             windows: Some(&[]),
             ..Names::of(&select.from, ORDER_BY)
         };
-        let order = self.order(order_by, &names)?;
+        let order = self.order_list(order_by, &names)?;
         if !aggregates.borrow().is_empty()
             || !frame.windows.borrow().is_empty()
             || !frame.groupings.borrow().is_empty()
@@ -172,12 +174,11 @@ impl Binder<'_> {
         around: &Names<'_>,
     ) -> Result<Part, SqlError> {
         let select = match operand.query {
-            ast::SetExpr::Select(select) => self.select(select, None, Some(around))?,
-            ast::SetExpr::Query(query) => self.query(query, Some(around))?,
-            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Values(_) => {
-                self.union(operand.query, None, Some(around))?
+            ast::Body::Select(select) => self.select(select, &[], Some(around))?,
+            ast::Body::Query(query) => self.query(query, Some(around))?,
+            ast::Body::SetOperation { .. } | ast::Body::Values(_) => {
+                self.union(operand.query, &[], Some(around))?
             }
-            _ => return Err(SqlError::not_supported("this form of query")),
         };
         Ok(Part { select, all: operand.all, operation: operand.operation })
     }
@@ -203,26 +204,15 @@ impl Binder<'_> {
 }
 
 /// Flattens the left side of a tree of set operations. The parser has applied the precedence of INTERSECT.
-fn operands(mut body: &ast::SetExpr) -> Result<Vec<Operand<'_>>, SqlError> {
+fn operands(mut body: &ast::Body) -> Vec<Operand<'_>> {
     let mut operands = Vec::new();
-    while let ast::SetExpr::SetOperation { op, set_quantifier, left, right } = body {
-        let operation = match op {
-            ast::SetOperator::Union => SetOperation::Union,
-            ast::SetOperator::Intersect => SetOperation::Intersect,
-            ast::SetOperator::Except => SetOperation::Except,
-            ast::SetOperator::Minus => return Err(syntax_error("Expected: EXCEPT, found: MINUS")),
-        };
-        let all = match set_quantifier {
-            ast::SetQuantifier::All => true,
-            ast::SetQuantifier::None | ast::SetQuantifier::Distinct => false,
-            _ => return Err(SqlError::not_supported("UNION BY NAME")),
-        };
-        operands.push(Operand { query: right, operation, all });
+    while let ast::Body::SetOperation { left, operation, is_all, right } = body {
+        operands.push(Operand { query: right, operation: *operation, all: *is_all });
         body = left;
     }
     operands.push(Operand { query: body, operation: SetOperation::Union, all: true });
     operands.reverse();
-    Ok(operands)
+    operands
 }
 
 pub(super) fn check_widths<'p>(parts: impl IntoIterator<Item = &'p Part>) -> Result<(), SqlError> {

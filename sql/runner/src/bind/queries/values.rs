@@ -1,14 +1,16 @@
 //! VALUES as a query.
 
-use sqlparser::ast;
 use twofold_expr::error::{SqlError, codes};
 
 use super::{expansion::QUERY_SIZE, select::check_width};
-use crate::bind::{
-    Binder, SetOperation,
-    expressions::{names::Names, subquery::Frame},
-    tree::{From, Made, Output, Part, Select},
-    value_count,
+use crate::{
+    bind::{
+        Binder,
+        expressions::{names::Names, subquery::Frame},
+        tree::{From, Made, Output, Part, Select},
+        value_count,
+    },
+    parse::ast::{self, SetOperation},
 };
 
 /// The rows of one VALUES. Each is planned as a query.
@@ -16,24 +18,28 @@ const ROWS_MAX: usize = 10_000;
 
 impl Binder<'_> {
     /// The UNION ALL of the rows. Its columns are `column_0`, `column_1` and so on.
-    pub(super) fn table_of_values(&self, values: &ast::Values, around: &Names<'_>) -> Result<Made, SqlError> {
-        if values.rows.len() > ROWS_MAX {
+    pub(super) fn table_of_values(
+        &self,
+        rows: &[Vec<ast::Expr>],
+        around: &Names<'_>,
+    ) -> Result<Made, SqlError> {
+        if rows.len() > ROWS_MAX {
             return Err(SqlError::not_supported(format_args!(
                 "VALUES of more than {ROWS_MAX} rows as a query"
             )));
         }
         self.count_nodes(QUERY_SIZE)?;
-        let mut parts = Vec::with_capacity(values.rows.len());
-        for (number, row) in (1..).zip(&values.rows) {
-            if row.content.is_empty() {
+        let mut parts = Vec::with_capacity(rows.len());
+        for (number, row) in (1..).zip(rows) {
+            if row.is_empty() {
                 let text = "Each row of a VALUES clause must have at least one column, unless when used as source in an INSERT statement.";
                 return Err(SqlError::new(codes::EMPTY_ROW, text));
             }
-            if row.content.len() != values.rows[0].content.len() {
+            if row.len() != rows[0].len() {
                 return Err(value_count(number));
             }
             parts.push(Part {
-                select: self.row_query(&row.content, around)?,
+                select: self.row_query(row, around)?,
                 all: true,
                 operation: SetOperation::Union,
             });

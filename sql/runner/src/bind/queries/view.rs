@@ -8,10 +8,6 @@ use std::{
     sync::Arc,
 };
 
-use sqlparser::{
-    ast,
-    tokenizer::{Token, TokenWithSpan},
-};
 use twofold_expr::{
     charset::Encoding,
     declared::Declared,
@@ -37,7 +33,7 @@ use crate::{
         tree::{From, Made, Output, Source, What},
     },
     parse::{
-        Parsed, Syntax,
+        Parsed, Syntax, ast,
         text::quoted,
         view::{Edits, parse_query, rewrite},
     },
@@ -152,7 +148,7 @@ impl<'a> Binder<'a> {
             ));
         }
         self.permit(&name.database)?;
-        if matches!(&self.parsed.statement, Syntax::Tree(tree) if matches!(**tree, ast::Statement::Explain { .. }))
+        if matches!(self.parsed.statement, Syntax::Explain { .. })
             && !self.held(name).contains(Privilege::ShowView)
         {
             let text = "EXPLAIN/SHOW can not be issued; lacking privileges for underlying table";
@@ -259,8 +255,7 @@ impl<'a> Binder<'a> {
     ) -> Result<Made, SqlError> {
         let not_a_query =
             || SqlError::new(codes::SYNTAX, "You have an error in your SQL syntax: a view must be a query");
-        let Syntax::Tree(statement) = &parsed.statement else { return Err(not_a_query()) };
-        let ast::Statement::Query(query) = &**statement else { return Err(not_a_query()) };
+        let Syntax::Query(query) = &parsed.statement else { return Err(not_a_query()) };
         let binder = Binder {
             views: self.views,
             programs: self.programs,
@@ -295,13 +290,13 @@ impl<'a> Binder<'a> {
     }
 
     /// Records a table name of a view's query.
-    pub(in crate::bind) fn note_table_name(&self, name: &ast::ObjectName) {
+    pub(in crate::bind) fn note_table_name(&self, name: &ast::Name) {
         self.note_object(name);
         if let Some(Within { edits: Some(edits), qualifies: true, database: Some(database), .. }) =
             self.within
-            && let [ast::ObjectNamePart::Identifier(table)] = &name.0[..]
+            && let [table] = &name.0[..]
         {
-            edits.borrow_mut().insert(table.span.start, (table.span.start, format!("{}.", quoted(database))));
+            edits.borrow_mut().insert(table.start, (table.start, format!("{}.", quoted(database))));
         }
     }
 
@@ -313,14 +308,7 @@ impl<'a> Binder<'a> {
         columns: Vec<Output>,
     ) -> Vec<Output> {
         let Some(edits) = self.within.and_then(|within| within.edits) else { return columns };
-        let (qualifier, star) = match item {
-            ast::SelectItem::Wildcard(star) => (None, star),
-            ast::SelectItem::QualifiedWildcard(
-                ast::SelectItemQualifiedWildcardKind::ObjectName(name),
-                star,
-            ) => (name.0.first().and_then(ast::ObjectNamePart::as_ident), star),
-            _ => return columns,
-        };
+        let ast::SelectItem::All { span, is_keyword, .. } = item else { return columns };
         let reference = |(source, column): (&Source, usize)| {
             let is_ambiguous = from.sources.iter().filter(|other| other.alias == source.alias).count() > 1;
             let database = Some(source.database()).filter(|database| is_ambiguous && !database.is_empty());
@@ -330,13 +318,8 @@ impl<'a> Binder<'a> {
         };
         let list: Vec<String> =
             columns.iter().filter_map(|output| from.source_of(output.column?)).map(reference).collect();
-        let (mut list, TokenWithSpan { token, span: star }) = (list.join(", "), &star.wildcard_token.0);
-        // The keyword TABLE stands for `SELECT * FROM`.
-        if *token != Token::Mul {
-            list = format!("SELECT {list} FROM");
-        }
-        let start = qualifier.map_or(star.start, |qualifier| qualifier.span.start);
-        edits.borrow_mut().insert(start, (star.end, list));
+        let list = if *is_keyword { format!("SELECT {} FROM", list.join(", ")) } else { list.join(", ") };
+        edits.borrow_mut().insert(span.start, (span.end, list));
         columns
     }
 

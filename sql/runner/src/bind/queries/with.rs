@@ -5,7 +5,6 @@ use std::{
     collections::BTreeSet,
 };
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::{Code, SqlError, codes},
@@ -15,17 +14,20 @@ use twofold_expr::{
 };
 
 use super::union::{Operand, check_widths, made_of};
-use crate::bind::{
-    Binder, SetOperation,
-    expressions::names::Names,
-    refuse,
-    tree::{Item, Made, Part, Recursive, References, Rows, Select, Source, What},
+use crate::{
+    bind::{
+        Binder,
+        expressions::names::Names,
+        refuse,
+        tree::{Item, Made, Part, Recursive, References, Rows, Select, Source, What},
+    },
+    parse::ast::{self, SetOperation},
 };
 
 /// The visible part of a WITH clause.
 #[derive(Clone, Copy)]
 pub(in crate::bind) struct With<'n> {
-    tables: &'n [ast::Cte],
+    tables: &'n [ast::CommonTable],
     /// Those of each table.
     references: &'n [References],
     is_recursive: bool,
@@ -40,7 +42,7 @@ pub(in crate::bind) struct With<'n> {
 /// An expression of WITH RECURSIVE while it is bound.
 pub(super) struct Recursion<'n> {
     id: usize,
-    table: &'n ast::Cte,
+    table: &'n ast::CommonTable,
     /// The table that a reference to itself reads; `None` until its first query is bound.
     previous: RefCell<Option<Source>>,
     /// The number of such references in the query that is being bound.
@@ -51,12 +53,12 @@ impl Recursion<'_> {
     fn error(&self, code: Code, problem: &str) -> SqlError {
         SqlError::new(
             code,
-            format!("Recursive Common Table Expression '{}' {problem}", self.table.alias.name.value),
+            format!("Recursive Common Table Expression '{}' {problem}", self.table.alias.name),
         )
     }
 
     fn misplaced(&self, code: Code, rule: &str) -> SqlError {
-        let table = &self.table.alias.name.value;
+        let table = &self.table.alias.name;
         let text = format!(
             "In recursive query block of Recursive Common Table Expression '{table}', the recursive table must {rule}"
         );
@@ -74,10 +76,10 @@ impl Recursion<'_> {
     }
 
     /// Its query, without parentheses.
-    fn body(&self) -> &ast::SetExpr {
+    fn body(&self) -> &ast::Body {
         let mut query = &self.table.query;
-        while let (ast::SetExpr::Query(inner), None, None) =
-            (&*query.body, &query.order_by, &query.limit_clause)
+        while let ast::Body::Query(inner) = &query.body
+            && !query.is_ordered_or_limited()
         {
             query = inner;
         }
@@ -87,7 +89,7 @@ impl Recursion<'_> {
     fn reference(&self) -> Result<Source, SqlError> {
         self.references.update(|count| count + 1);
         self.previous.borrow().clone().ok_or_else(|| match self.body() {
-            ast::SetExpr::SetOperation { op: ast::SetOperator::Union, .. } => self.without_anchor(),
+            ast::Body::SetOperation { operation: SetOperation::Union, .. } => self.without_anchor(),
             _ => self.without_union(),
         })
     }
@@ -118,7 +120,7 @@ impl Recursion<'_> {
         if operand.operation != SetOperation::Union {
             return Err(self.without_union());
         }
-        if matches!(operand.query, ast::SetExpr::SetOperation { .. }) {
+        if matches!(operand.query, ast::Body::SetOperation { .. }) {
             let text = "Recursive table reference in EXCEPT or INTERSECT operand is not allowed.";
             return Err(SqlError::new(codes::RECURSION_IN_SET_OPERATION, text));
         }
@@ -155,7 +157,7 @@ impl<'n> Names<'n> {
         let recursion =
             self.with_clause().and_then(|with| with.current).filter(|_| self.clause == "field list");
         if !recursion.is_some_and(|own| {
-            own.previous.borrow().is_none() && matches!(own.body(), ast::SetExpr::SetOperation { .. })
+            own.previous.borrow().is_none() && matches!(own.body(), ast::Body::SetOperation { .. })
         }) {
             return value;
         }
@@ -169,7 +171,7 @@ impl<'n> Names<'n> {
     }
 
     /// The expression of WITH RECURSIVE whose whole query `body` is.
-    pub(super) fn recursion_of(&self, body: &ast::SetExpr) -> Option<&'n Recursion<'n>> {
+    pub(super) fn recursion_of(&self, body: &ast::Body) -> Option<&'n Recursion<'n>> {
         let mut clauses = std::iter::successors(self.with_clause(), |with| with.outer);
         clauses.find_map(|with| with.current).filter(|current| std::ptr::eq(current.body(), body))
     }
@@ -185,16 +187,16 @@ impl Binder<'_> {
     ) -> Result<T, SqlError> {
         let Some(clause) = clause else { return bind(parent) };
         let mut seen = BTreeSet::new();
-        let mut defined = clause.cte_tables.iter().map(|table| &table.alias.name.value);
+        let mut defined = clause.tables.iter().map(|table| &table.alias.name);
         if let Some(name) = defined.find(|name| !seen.insert(*name)) {
             return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
         }
         let parent = parent.copied().unwrap_or(Names::none("field list"));
-        let references: Vec<References> = clause.cte_tables.iter().map(|_| References::default()).collect();
+        let references: Vec<References> = clause.tables.iter().map(|_| References::default()).collect();
         let with = With {
-            tables: &clause.cte_tables,
+            tables: &clause.tables,
             references: &references,
-            is_recursive: clause.recursive,
+            is_recursive: clause.is_recursive,
             current: None,
             outer: parent.with_clause(),
             depth: parent.depth(),
@@ -205,12 +207,12 @@ impl Binder<'_> {
     /// The common table expression that a table reference names, if any. The source's offset is not set.
     pub(in crate::bind) fn common_table(
         &self,
-        factor: &ast::TableFactor,
+        factor: &ast::Table,
         names: &Names<'_>,
     ) -> Result<Option<Source>, SqlError> {
-        let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Ok(None) };
-        let [name] = crate::bind::identifiers(name)?[..] else { return Ok(None) };
-        let is_named = |table: &ast::Cte| table.alias.name.value == name;
+        let ast::Table::Named(ast::NamedTable { name, alias, .. }) = factor else { return Ok(None) };
+        let Some(name) = name.single() else { return Ok(None) };
+        let is_named = |table: &ast::CommonTable| table.alias.name == name;
         for with in std::iter::successors(names.with_clause(), |with| with.outer) {
             let source = match (with.current, with.tables.iter().position(is_named)) {
                 (Some(current), _) if is_named(current.table) => current.reference()?,
@@ -222,8 +224,8 @@ impl Binder<'_> {
                 }
                 _ => continue,
             };
-            super::from::check_table_options(factor)?;
-            let alias = alias.as_ref().map_or(name, |alias| &alias.name.value).to_owned();
+            super::from::check_alias(alias)?;
+            let alias = alias.as_ref().map_or(name, |alias| &alias.name).to_owned();
             return Ok(Some(Source { alias, ..source }));
         }
         Ok(None)

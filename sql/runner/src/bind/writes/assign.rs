@@ -9,7 +9,7 @@ use twofold_proto::{catalog::DeclaredType, collation::Repertoire};
 
 use crate::{
     bind::{
-        Binder, SetOperation, constant,
+        Binder, constant,
         expressions::{
             coerce::enum_position,
             comparison::{Construct, Counterpart},
@@ -20,6 +20,7 @@ use crate::{
         },
         tree::{BoundTable, Conflict, From, Given, Made, NewRows, Select, Statement, What},
     },
+    parse::ast::SetOperation,
     rewrite::local_time::localized,
 };
 

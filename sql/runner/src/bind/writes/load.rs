@@ -1,6 +1,5 @@
 //! LOAD DATA LOCAL INFILE, as an INSERT whose rows a [`Loader`] computes from the fields of each line.
 
-use sqlparser::ast;
 use twofold_expr::{
     charset::Charset,
     collation::Derivation,
@@ -107,7 +106,7 @@ impl Binder<'_> {
         let needed = Privilege::Insert | Privileges::from(Privilege::Delete).when(load.replace);
         self.require(needed, &name)?;
         let table = self.inserted_table(&name, &[], needed)?;
-        self.check_selected(&table, &self.parsed.mysql.written_partitions)?;
+        self.check_selected(&table, &load.partitions)?;
         let loader = self.bind_loader(load, &table)?;
         let is_required = |column: usize| {
             let is_enum = matches!(table.sql_type(column), SqlType::Enum(_)) && !table.columns[column].is_set;
@@ -167,8 +166,8 @@ impl Binder<'_> {
             assignments: Vec::new(),
         };
         for target in &load.targets {
-            let Some(name) = target.value.strip_prefix('@').map(str::to_lowercase) else {
-                loader.fields.push(columns.column(&[], &target.value)?);
+            let Some(name) = target.strip_prefix('@').map(str::to_lowercase) else {
+                loader.fields.push(columns.column(&[], target)?);
                 continue;
             };
             let known = loader.variables.iter().position(|variable| variable.name == name);
@@ -186,10 +185,7 @@ impl Binder<'_> {
         line.sources.push(Source::new(table.alias.clone(), width, Rows::Made(made)));
         line.star.extend(width..line.width());
         for assignment in &load.assignments {
-            let ast::AssignmentTarget::ColumnName(name) = &assignment.target else {
-                return Err(SqlError::not_supported("row values"));
-            };
-            let (column, frame) = (column(&columns, name)?, Frame::default());
+            let (column, frame) = (column(&columns, &assignment.column)?, Frame::default());
             frame.width.set(Some(line.width()));
             let names = Names { frame: Some(&frame), ..Names::of(&line, "field list") };
             let Some(value) = self.or_default(&assignment.value, &names)? else {

@@ -1,6 +1,5 @@
 //! UPDATE and DELETE of joined tables.
 
-use sqlparser::ast;
 use twofold_expr::error::{SqlError, codes};
 
 use super::{
@@ -11,9 +10,9 @@ use crate::{
     bind::{
         Binder,
         expressions::{names::Names, subquery::Frame},
-        identifiers,
         tree::{BoundTable, From, Modify, Select, Source, Statement, Target},
     },
+    parse::ast,
     privilege::Privilege,
 };
 
@@ -47,38 +46,43 @@ impl Binder<'_> {
         update: &ast::Update,
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
-        let tables = std::slice::from_ref(&update.table);
+        let tables = std::slice::from_ref(&update.tables);
         let (mut order, mut limit) = (Vec::new(), None);
-        let mut statement = self.modify(tables, update.selection.as_ref(), parent, |from, names| {
-            let mut targets: Vec<Target> = Vec::new();
-            for (column, value) in self.assignments(&update.assignments, names)? {
-                let source = from.sources.partition_point(|source| source.range().end <= column);
-                let table = self.target_table(&from.sources[source], Privilege::Update)?;
-                let column = column - from.sources[source].offset;
-                self.require_assigning(Privilege::Update, &table.name, table, std::iter::once(column))?;
-                let assignment =
-                    (column, value.map(|value| self.assigned(value, table.sql_type(column), names)));
-                refuse_generated(table, std::slice::from_ref(&assignment))?;
-                match targets.iter_mut().find(|target| target.source == source) {
-                    Some(target) => target.assignments.get_or_insert_default().push(assignment),
-                    None => targets.push(Target { source, assignments: Some(vec![assignment]) }),
+        let mut statement =
+            self.modify(tables, update.rows.filter.as_ref(), update.ignores, parent, |from, names| {
+                let mut targets: Vec<Target> = Vec::new();
+                for (column, value) in self.assignments(&update.assignments, names)? {
+                    let source = from.sources.partition_point(|source| source.range().end <= column);
+                    let table = self.target_table(&from.sources[source], Privilege::Update)?;
+                    let column = column - from.sources[source].offset;
+                    self.require_assigning(Privilege::Update, &table.name, table, std::iter::once(column))?;
+                    let assignment =
+                        (column, value.map(|value| self.assigned(value, table.sql_type(column), names)));
+                    refuse_generated(table, std::slice::from_ref(&assignment))?;
+                    match targets.iter_mut().find(|target| target.source == source) {
+                        Some(target) => target.assignments.get_or_insert_default().push(assignment),
+                        None => targets.push(Target { source, assignments: Some(vec![assignment]) }),
+                    }
                 }
-            }
-            refuse_moving_twice(from, &targets)?;
-            for table in targets.iter().filter_map(|target| from.sources[target.source].table()) {
-                self.check_selected(table, selection_in(&update.table, &table.alias).unwrap_or_default())?;
-            }
-            let clause = match (update.order_by.is_empty(), &update.limit) {
-                (true, None) => return Ok(targets),
-                _ if from.sources.len() == 1 => {
-                    (_, order, limit) = self.which(names, None, &update.order_by, update.limit.as_ref())?;
-                    return Ok(targets);
+                refuse_moving_twice(from, &targets)?;
+                for table in targets.iter().filter_map(|target| from.sources[target.source].table()) {
+                    self.check_selected(
+                        table,
+                        selection_in(&update.tables, &table.alias).unwrap_or_default(),
+                    )?;
                 }
-                (false, _) => "ORDER BY",
-                (true, Some(_)) => "LIMIT",
-            };
-            Err(SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of UPDATE and {clause}")))
-        })?;
+                let clause = match (update.rows.order_by.is_empty(), &update.rows.limit) {
+                    (true, None) => return Ok(targets),
+                    _ if from.sources.len() == 1 => {
+                        (_, order, limit) =
+                            self.which(names, None, &update.rows.order_by, update.rows.limit.as_ref())?;
+                        return Ok(targets);
+                    }
+                    (false, _) => "ORDER BY",
+                    (true, Some(_)) => "LIMIT",
+                };
+                Err(SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of UPDATE and {clause}")))
+            })?;
         if let Statement::Modify(modify) = &mut statement {
             (modify.select.order, modify.select.limit) = (order, limit);
         }
@@ -88,15 +92,13 @@ impl Binder<'_> {
     /// Deletes from the `named` ones of `tables`.
     pub(super) fn joined_delete(
         &self,
-        named: &[&ast::ObjectName],
-        tables: &[ast::TableWithJoins],
-        selection: Option<&ast::Expr>,
+        delete: &ast::Delete,
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
-        self.modify(tables, selection, parent, |from, _| {
+        self.modify(&delete.from, delete.rows.filter.as_ref(), delete.ignores, parent, |from, _| {
             let mut targets: Vec<Target> = Vec::new();
-            for name in named {
-                let name = identifiers(name)?;
+            for name in &delete.targets {
+                let name = name.parts();
                 let shown = name.last().copied().unwrap_or_default();
                 let meant = || (0..from.sources.len()).filter(|&source| from.sources[source].is_meant(&name));
                 // Tables of several databases can have the name.
@@ -124,8 +126,9 @@ impl Binder<'_> {
 
     fn modify(
         &self,
-        tables: &[ast::TableWithJoins],
+        tables: &[ast::Tables],
         selection: Option<&ast::Expr>,
+        ignore: bool,
         parent: Option<&Names<'_>>,
         targets: impl FnOnce(&From, &Names<'_>) -> Result<Vec<Target>, SqlError>,
     ) -> Result<Statement, SqlError> {
@@ -142,7 +145,7 @@ impl Binder<'_> {
         }
         let mut select = Select { given, applied, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| select.require(condition));
-        Ok(Statement::Modify(Box::new(Modify { select, targets, ignore: self.parsed.ignore })))
+        Ok(Statement::Modify(Box::new(Modify { select, targets, ignore })))
     }
 
     fn target_table<'s>(&self, source: &'s Source, needed: Privilege) -> Result<&'s BoundTable, SqlError> {

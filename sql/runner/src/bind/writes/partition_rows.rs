@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::{function::Repeated, tree::Expr},
@@ -20,10 +19,9 @@ use crate::{
         definitions::partition_values::for_conditions,
         expressions::names::same_name,
         extras::{PartitionCheck, PartitionRule},
-        queries::delivery::first_select,
         tree::{BoundTable, Rows, Source},
     },
-    parse::{Syntax, logical_partitions::LogicalPartitions, parse, view::parse_query},
+    parse::{Syntax, ast, logical_partitions::LogicalPartitions, parse, view::parse_query},
     session::{Duty, Session},
 };
 
@@ -31,18 +29,17 @@ use crate::{
 const COVERAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The names in the PARTITION clause of a table reference.
-pub(in crate::bind) fn selection_of(factor: &ast::TableFactor) -> &[ast::Ident] {
-    if let ast::TableFactor::Table { partitions, .. } = factor { partitions } else { &[] }
+pub(in crate::bind) fn selection_of(factor: &ast::Table) -> &[String] {
+    if let ast::Table::Named(table) = factor { &table.partitions } else { &[] }
 }
 
 /// The same for the table with this alias, wherever it is in a join.
-pub(super) fn selection_in<'t>(tables: &'t ast::TableWithJoins, wanted: &str) -> Option<&'t [ast::Ident]> {
-    let mut factors = [&tables.relation].into_iter().chain(tables.joins.iter().map(|join| &join.relation));
+pub(super) fn selection_in<'t>(tables: &'t ast::Tables, wanted: &str) -> Option<&'t [String]> {
+    let mut factors = [&tables.first].into_iter().chain(tables.joins.iter().map(|join| &join.table));
     factors.find_map(|factor| match factor {
-        ast::TableFactor::NestedJoin { table_with_joins, .. } => selection_in(table_with_joins, wanted),
-        ast::TableFactor::Table { name, alias, partitions, .. } if !partitions.is_empty() => {
-            let alias = alias.as_ref().map(|alias| &alias.name).or_else(|| name.0.last()?.as_ident())?;
-            (alias.value == wanted).then_some(partitions)
+        ast::Table::Joined(tables) => selection_in(tables, wanted),
+        ast::Table::Named(ast::NamedTable { name, alias, partitions, .. }) if !partitions.is_empty() => {
+            (alias.as_ref().map_or(name.last(), |alias| &alias.name) == wanted).then_some(partitions)
         }
         _ => None,
     })
@@ -102,12 +99,12 @@ pub(in crate::bind) fn not_partitioned() -> SqlError {
     SqlError::new(codes::SELECTION_NOT_PARTITIONED, "PARTITION () clause on non partitioned table")
 }
 
-fn selected_condition(table: &BoundTable, selected: &[ast::Ident]) -> Result<Option<String>, SqlError> {
+fn selected_condition(table: &BoundTable, selected: &[String]) -> Result<Option<String>, SqlError> {
     if selected.is_empty() {
         return Ok(None);
     }
-    let names: Vec<String> = selected.iter().map(|name| name.value.clone()).collect();
-    condition_of(&partitions_of(&table.schema)?.ok_or_else(not_partitioned)?, &table.name, &names).map(Some)
+
+    condition_of(&partitions_of(&table.schema)?.ok_or_else(not_partitioned)?, &table.name, selected).map(Some)
 }
 
 impl Binder<'_> {
@@ -120,7 +117,7 @@ impl Binder<'_> {
     pub(in crate::bind) fn partition_conditions(
         &self,
         source: &Source,
-        selected: &[ast::Ident],
+        selected: &[String],
     ) -> Result<Vec<Expr>, SqlError> {
         let Rows::Table(table) = &source.rows else {
             return if selected.is_empty() { Ok(Vec::new()) } else { Err(not_partitioned()) };
@@ -130,11 +127,7 @@ impl Binder<'_> {
         Ok(self.conditions_of_table(table, selected)?.iter().map(placed).collect())
     }
 
-    fn conditions_of_table(
-        &self,
-        table: &BoundTable,
-        selected: &[ast::Ident],
-    ) -> Result<Vec<Expr>, SqlError> {
+    fn conditions_of_table(&self, table: &BoundTable, selected: &[String]) -> Result<Vec<Expr>, SqlError> {
         let purge = table.schema.def().purge.as_ref().map(|purge| &*purge.condition);
         let visible = match self.session.duty {
             // A purge that has been overtaken must delete nothing.
@@ -161,7 +154,7 @@ impl Binder<'_> {
         &self,
         filter: Option<Expr>,
         table: &BoundTable,
-        selected: &[ast::Ident],
+        selected: &[String],
     ) -> Result<Option<Expr>, SqlError> {
         let mut all = self.conditions_of_table(table, selected)?;
         if all.is_empty() {
@@ -172,7 +165,7 @@ impl Binder<'_> {
     }
 
     /// Makes the statement refuse to write rows outside the `selected` partitions.
-    pub(super) fn check_selected(&self, table: &BoundTable, selected: &[ast::Ident]) -> Result<(), SqlError> {
+    pub(super) fn check_selected(&self, table: &BoundTable, selected: &[String]) -> Result<(), SqlError> {
         if !selected.is_empty() && self.written_view.borrow().is_some() {
             return Err(not_partitioned());
         }
@@ -188,9 +181,8 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         if table.schema.def().partitioning.is_some()
             && let Some(view) = self.catalog_view(view)
-            && let Syntax::Tree(statement) = &parse_query(&view.query)?.statement
-            && let ast::Statement::Query(query) = &**statement
-            && let Some(select) = first_select(query)
+            && let Syntax::Query(query) = &parse_query(&view.query)?.statement
+            && let Some(select) = query.body.first_select()
             && let Some(selected) = select.from.iter().find_map(|tables| selection_in(tables, &table.alias))
         {
             return self.check_selected(table, selected);

@@ -3,7 +3,6 @@
 //! Its values read one row of three parts: the existing row, the row that was to be inserted, and those columns of a SELECT's
 //! sources that they name. The SELECT carries the latter as further items of its list.
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::tree::Expr,
@@ -21,6 +20,7 @@ use crate::{
         refuse, syntax_error,
         tree::{BoundTable, From, Given, NewRows, Output, Rows, Select, Source},
     },
+    parse::ast,
     rewrite::conditions::contains,
 };
 
@@ -81,8 +81,7 @@ impl Binder<'_> {
         let mut levels = std::iter::successors(Some(names), |names| names.frame?.parent);
         let Some(upsert) = levels.find(|names| names.new_row) else { return Ok(None) };
         let parts: Vec<&str> = match arguments {
-            [ast::Expr::Identifier(column)] => vec![&column.value],
-            [ast::Expr::CompoundIdentifier(parts)] => parts.iter().map(|part| part.value.as_str()).collect(),
+            [ast::Expr::Name(column)] => column.parts(),
             _ => Vec::new(),
         };
         let (name, qualifier) = parts.split_last().ok_or_else(|| syntax_error("VALUES() takes a column"))?;
@@ -176,13 +175,13 @@ pub(super) fn name_new_row(
     from: &mut From,
     table: &BoundTable,
     columns: &[usize],
-    alias: &ast::InsertAliases,
+    alias: &ast::Alias,
 ) -> Result<(), SqlError> {
-    let name = crate::bind::identifier(&alias.row_alias)?;
+    let name = alias.name.clone();
     if name == table.alias {
         return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
     }
-    let renamed = alias.col_aliases.as_deref().unwrap_or_default();
+    let renamed = &alias.columns;
     if !renamed.is_empty() && renamed.len() != columns.len() {
         let text = "In definition of view, derived table or common table expression, SELECT list and column names list have \
                     different column counts";
@@ -190,8 +189,8 @@ pub(super) fn name_new_row(
     }
     let mut aliases: Vec<Option<String>> = vec![None; table.columns.len()];
     for (listed, &column) in columns.iter().enumerate() {
-        let alias = renamed.get(listed).map_or(table.column_name(column), |new| &new.value);
-        if renamed.iter().take(listed).any(|earlier| same_name(&earlier.value, alias)) {
+        let alias = renamed.get(listed).map_or(table.column_name(column), String::as_str);
+        if renamed.iter().take(listed).any(|earlier| same_name(earlier, alias)) {
             return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{alias}'")));
         }
         aliases[column] = Some(alias.to_owned());

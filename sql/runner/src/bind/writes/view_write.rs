@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
-use sqlparser::ast;
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
@@ -33,6 +32,7 @@ use crate::{
             What,
         },
     },
+    parse::ast,
     privilege::{Privilege, Privileges},
 };
 
@@ -64,9 +64,6 @@ pub(super) struct TargetView {
     made: Made,
     merged: Merged,
 }
-
-/// WHERE, ORDER BY and LIMIT.
-type Clauses<'c> = (Option<&'c ast::Expr>, &'c [ast::OrderByExpr], Option<&'c ast::Expr>);
 
 impl TargetView {
     fn is_join(&self) -> bool {
@@ -148,7 +145,7 @@ impl Binder<'_> {
     /// The target of an UPDATE or DELETE, if it is a view.
     pub(super) fn target_view(
         &self,
-        relation: &ast::TableFactor,
+        relation: &ast::Table,
         needed: Privilege,
         parent: Option<&Names<'_>>,
     ) -> Result<Option<TargetView>, SqlError> {
@@ -215,7 +212,8 @@ impl Binder<'_> {
         &self,
         view: TargetView,
         assignments: Option<&[ast::Assignment]>,
-        (selection, order_by, limit): Clauses<'_>,
+        rows: &ast::WrittenRows,
+        ignore: bool,
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
         let needed = if assignments.is_some() { Privilege::Update } else { Privilege::Delete };
@@ -233,7 +231,8 @@ impl Binder<'_> {
         let source = view.source_of(assignments.iter().map(|(column, _)| *column))?;
         let table = view.table(source).ok_or_else(|| not_updatable(&view.alias, needed.name()))?.clone();
         self.prepare_view(&view, source, &table, needed.into())?;
-        let (filter, order, limit) = self.which(&names, selection, order_by, limit)?;
+        let (filter, order, limit) =
+            self.which(&names, rows.filter.as_ref(), &rows.order_by, rows.limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&BoundTable { alias: view.alias.clone(), ..table.clone() }, &given, &applied)?;
         if view.is_join() && (limit.is_some() || !order.is_empty()) {
@@ -264,7 +263,7 @@ impl Binder<'_> {
         };
         let assignments: Vec<_> = assignments.into_iter().filter_map(placed).collect();
         refuse_generated(&table, &assignments)?;
-        let ignore = self.parsed.ignore;
+
         if select.from.sources.len() > 1 {
             let names = Names::of(&select.from, "field list");
             let stored = |(column, value): (usize, Option<Expr>)| {

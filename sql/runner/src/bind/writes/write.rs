@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sqlparser::ast;
 use twofold_expr::{
     error::{SqlError, codes},
     expression::{Conversion, tree::Expr},
@@ -19,7 +18,7 @@ use crate::{
         table::rows,
         tree::{Apply, BoundTable, From, Given, Order, Select, Statement},
     },
-    parse::rows::PlainRows,
+    parse::{ast, rows::PlainRows},
     privilege::{Privilege, Privileges},
     row_expiry,
 };
@@ -133,91 +132,46 @@ pub struct Target {
 
 impl Binder<'_> {
     pub(in crate::bind) fn insert(&self, insert: &ast::Insert) -> Result<Statement, SqlError> {
-        let ast::Insert {
-            insert_token: _,
-            optimizer_hints: _,
-            or,
-            ignore,
-            into: _,
-            table,
-            table_alias,
-            columns,
-            overwrite,
-            source,
-            assignments,
-            partitioned: _,
-            after_columns,
-            has_table_keyword,
-            on,
-            returning,
-            output,
-            replace_into,
-            priority,
-            insert_alias,
-            settings,
-            format_clause,
-            multi_table_insert_type,
-            multi_table_into_clauses,
-            multi_table_when_clauses,
-            multi_table_else_clause,
-        } = insert;
-        refuse([
-            (returning.is_some(), "RETURNING"),
-            (priority.is_some(), "LOW_PRIORITY, DELAYED and HIGH_PRIORITY"),
-            (table_alias.is_some(), "an alias for the table of an INSERT"),
-            (or.is_some() || *overwrite || output.is_some() || *has_table_keyword, "this form of INSERT"),
-            (
-                !after_columns.is_empty() || settings.is_some() || format_clause.is_some(),
-                "this form of INSERT",
-            ),
-            (
-                multi_table_insert_type.is_some() || !multi_table_into_clauses.is_empty(),
-                "this form of INSERT",
-            ),
-            (
-                !multi_table_when_clauses.is_empty() || multi_table_else_clause.is_some(),
-                "this form of INSERT",
-            ),
-        ])?;
-        let ast::TableObject::TableName(name) = table else {
-            return Err(SqlError::not_supported("this form of INSERT"));
-        };
-        let name = self.table_name(name)?;
+        let ast::Insert { replaces, ignores, columns, updates, .. } = insert;
+        let name = self.table_name(&insert.table)?;
         let needed = Privilege::Insert
-            | Privileges::from(Privilege::Delete).when(*replace_into)
-            | Privileges::from(Privilege::Update).when(on.is_some());
-        let table = self.inserted_table(&name, &inserted_names(columns, assignments), needed)?;
-        self.check_selected(&table, &self.parsed.mysql.written_partitions)?;
+            | Privileges::from(Privilege::Delete).when(*replaces)
+            | Privileges::from(Privilege::Update).when(!updates.is_empty());
+        let table = self.inserted_table(&name, &inserted_names(insert), needed)?;
+        self.check_selected(&table, &insert.partitions)?;
         let frame = Frame::default();
         let from = From::of_table(table.clone());
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
-        let is_expiry = |name: &ast::ObjectName| {
-            matches!(crate::bind::identifiers(name).as_deref(), Ok([name]) if name.eq_ignore_ascii_case(row_expiry::COLUMN))
+        let is_expiry = |name: &ast::Name| {
+            name.single().is_some_and(|name| name.eq_ignore_ascii_case(row_expiry::COLUMN))
                 && column(&names, name).is_err()
         };
         let sets_expiry = columns.len() > 1 && columns.last().is_some_and(is_expiry);
         let columns = &columns[..columns.len() - usize::from(sets_expiry)];
         refuse([(
-            sets_expiry && (self.parsed.locals.is_some() || on.is_some()),
+            sets_expiry && (self.parsed.locals.is_some() || !updates.is_empty()),
             "_expiry_ms in a stored program, or with ON DUPLICATE KEY UPDATE",
         )])?;
         self.extras.borrow_mut().sets_expiry = sets_expiry;
-        let (columns, mut source) = if assignments.is_empty() {
-            let named: Result<Vec<usize>, SqlError> =
-                columns.iter().map(|name| column(&names, name)).collect();
-            let all = || self.written_view_columns().unwrap_or_else(|| table.visible_columns().collect());
-            let named = if columns.is_empty() { all() } else { named? };
-            if columns.is_empty() {
-                // As in MySQL, the error does not reveal a column that the statement has not named.
-                self.require_assigning(Privilege::Insert, &name, &table, named.iter().copied())
-                    .map_err(|_| self.session.table_denied(Privilege::Insert.name(), &name.table))?;
+        let (columns, mut source) = match &insert.source {
+            ast::NewRows::Query(source) => {
+                let named: Result<Vec<usize>, SqlError> =
+                    columns.iter().map(|name| column(&names, name)).collect();
+                let all = || self.written_view_columns().unwrap_or_else(|| table.visible_columns().collect());
+                let named = if columns.is_empty() { all() } else { named? };
+                if columns.is_empty() {
+                    // As in MySQL, the error does not reveal a column that the statement has not named.
+                    self.require_assigning(Privilege::Insert, &name, &table, named.iter().copied())
+                        .map_err(|_| self.session.table_denied(Privilege::Insert.name(), &name.table))?;
+                }
+
+                (named, self.source(source, &names)?)
             }
-            let source = source.as_ref().ok_or_else(|| SqlError::not_supported("INSERT without VALUES"))?;
-            (named, self.source(source, &names)?)
-        } else {
-            let set = self.assignments(assignments, &names)?;
-            let (columns, values) = set.into_iter().unzip();
-            (columns, NewRows::Rows(vec![values]))
+            ast::NewRows::Set(assignments) => {
+                let set = self.assignments(assignments, &names)?;
+                let (columns, values) = set.into_iter().unzip();
+                (columns, NewRows::Rows(vec![values]))
+            }
         };
         self.require_assigning(Privilege::Insert, &name, &table, columns.iter().copied())?;
         for (index, column) in columns.iter().enumerate() {
@@ -247,22 +201,21 @@ impl Binder<'_> {
             NewRows::Select(select) => count(1, select.output.len(), false)?,
         }
         let mut with_new_row = from.clone();
-        if let Some(alias) = insert_alias {
+        if let Some(alias) = &insert.alias {
             name_new_row(&mut with_new_row, &table, &columns, alias)?;
         }
 
-        let conflict = match on {
-            Some(_) if *replace_into => {
+        let conflict = match (&updates[..], replaces, ignores) {
+            ([], true, _) => Conflict::Replace,
+            ([], false, true) => Conflict::Ignore,
+            ([], false, false) => Conflict::Fail,
+            (_, true, _) => {
                 return Err(SqlError::new(codes::SYNTAX, "REPLACE does not take ON DUPLICATE KEY UPDATE"));
             }
-            None if *replace_into => Conflict::Replace,
-            None if *ignore => Conflict::Ignore,
-            None => Conflict::Fail,
-            Some(ast::OnInsert::DuplicateKeyUpdate(list)) => {
-                self.extras.borrow_mut().ignores = *ignore;
+            (list, false, _) => {
+                self.extras.borrow_mut().ignores = *ignores;
                 Conflict::Update(self.upsert(&table, list, with_new_row, &mut source, &frame)?)
             }
-            Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };
         if let Conflict::Update(assignments) = &conflict {
             self.require_assigning(
@@ -274,19 +227,16 @@ impl Binder<'_> {
             let values = assignments.iter().filter_map(|(_, value)| value.as_ref());
             self.require_reading(&name, &table, values)?;
         }
-        let (given, more) = (frame.given.take(), self.parsed.rows.clone());
+        let (given, more) = (frame.given.take(), insert.more.clone());
         Ok(Statement::Insert(Box::new(Insert { columns, source, more, conflict, given, table })))
     }
 
     fn source(&self, query: &ast::Query, names: &Names<'_>) -> Result<NewRows, SqlError> {
-        let is_bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
-        let (ast::SetExpr::Values(values), true) = (&*query.body, is_bare) else {
+        let (ast::Body::Values(rows), true) = (&query.body, query.is_bare()) else {
             return self.query(query, None).map(|select| NewRows::Select(Box::new(select)));
         };
-        let row = |row: &ast::Parens<Vec<ast::Expr>>| {
-            row.content.iter().map(|expr| self.or_default(expr, names)).collect()
-        };
-        Ok(NewRows::Rows(values.rows.iter().map(row).collect::<Result<_, SqlError>>()?))
+        let row = |row: &Vec<ast::Expr>| row.iter().map(|expr| self.or_default(expr, names)).collect();
+        Ok(NewRows::Rows(rows.iter().map(row).collect::<Result<_, SqlError>>()?))
     }
 
     /// An expression; `None` for DEFAULT.
@@ -295,14 +245,7 @@ impl Binder<'_> {
         expr: &ast::Expr,
         names: &Names<'_>,
     ) -> Result<Option<Expr>, SqlError> {
-        match expr {
-            ast::Expr::Identifier(ident)
-                if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("default") =>
-            {
-                Ok(None)
-            }
-            other => self.expr(other, names).map(Some),
-        }
+        if expr.is_default() { Ok(None) } else { self.expr(expr, names).map(Some) }
     }
 
     pub(in crate::bind) fn assignments(
@@ -310,13 +253,10 @@ impl Binder<'_> {
         assignments: &[ast::Assignment],
         names: &Names<'_>,
     ) -> Result<Vec<(usize, Option<Expr>)>, SqlError> {
-        let assignment = |assignment: &ast::Assignment| match &assignment.target {
-            ast::AssignmentTarget::ColumnName(name) => {
-                // The row alias of an INSERT cannot be assigned.
-                let sources = if names.new_row { &names.sources[..1] } else { names.sources };
-                Ok((column(&Names { sources, ..*names }, name)?, self.or_default(&assignment.value, names)?))
-            }
-            ast::AssignmentTarget::Tuple(_) => Err(SqlError::not_supported("row values")),
+        let assignment = |ast::Assignment { column: name, value }: &ast::Assignment| {
+            // The row alias of an INSERT cannot be assigned.
+            let sources = if names.new_row { &names.sources[..1] } else { names.sources };
+            Ok((column(&Names { sources, ..*names }, name)?, self.or_default(value, names)?))
         };
         assignments.iter().map(assignment).collect()
     }
@@ -326,36 +266,15 @@ impl Binder<'_> {
         update: &ast::Update,
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
-        let ast::Update {
-            update_token: _,
-            optimizer_hints: _,
-            table,
-            assignments,
-            from,
-            selection,
-            returning,
-            output,
-            or,
-            order_by,
-            limit,
-        } = update;
-        refuse([
-            (returning.is_some(), "RETURNING"),
-            (from.is_some() || output.is_some() || or.is_some(), "this form of UPDATE"),
-        ])?;
+        let ast::Update { tables: table, assignments, rows, ignores, .. } = update;
         if !is_plain_table(table) {
             return self.joined_update(update, parent);
         }
-        if let Some(view) = self.target_view(&table.relation, Privilege::Update, parent)? {
-            return self.change_through(
-                view,
-                Some(assignments),
-                (selection.as_ref(), order_by, limit.as_ref()),
-                parent,
-            );
+        if let Some(view) = self.target_view(&table.first, Privilege::Update, parent)? {
+            return self.change_through(view, Some(assignments), rows, *ignores, parent);
         }
-        let selected = selection_of(&table.relation);
-        let (name, mut table) = self.written(&table.relation, Privilege::Update, parent)?;
+        let selected = selection_of(&table.first);
+        let (name, mut table) = self.written(&table.first, Privilege::Update, parent)?;
         let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
@@ -368,7 +287,8 @@ impl Binder<'_> {
         )?;
         self.accept_stored_values(&mut table, assignments.iter().map(|(column, _)| *column));
         refuse_generated(&table, &assignments)?;
-        let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
+        let (filter, order, limit) =
+            self.which(&names, rows.filter.as_ref(), &rows.order_by, rows.limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
         let values = assignments.iter().filter_map(|(_, value)| value.as_ref());
@@ -379,8 +299,7 @@ impl Binder<'_> {
         )?;
         let filter = self.within_partitions(filter, &table, selected)?;
         self.check_selected(&table, selected)?;
-        let update =
-            Update { assignments, given, applied, filter, order, limit, table, ignore: self.parsed.ignore };
+        let update = Update { assignments, given, applied, filter, order, limit, table, ignore: *ignores };
         self.finish_update(update)
     }
 
@@ -397,52 +316,26 @@ impl Binder<'_> {
         delete: &ast::Delete,
         parent: Option<&Names<'_>>,
     ) -> Result<Statement, SqlError> {
-        let ast::Delete {
-            delete_token: _,
-            optimizer_hints: _,
-            tables,
-            from,
-            using,
-            selection,
-            returning,
-            output,
-            order_by,
-            limit,
-        } = delete;
-        refuse([(returning.is_some(), "RETURNING"), (output.is_some(), "this form of DELETE")])?;
-        let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
-        let selected = from.first().map_or(&[][..], |table| selection_of(&table.relation));
-        let is_limited = !order_by.is_empty() || limit.is_some();
+        let ast::Delete { targets, from, rows, ignores, .. } = delete;
+        let selected = from.first().map_or(&[][..], |table| selection_of(&table.first));
+        let is_limited = !rows.order_by.is_empty() || rows.limit.is_some();
         // A view is deleted from in the same way if it is named again as the only target.
-        if let ([target], [table], None) = (&tables[..], &from[..], using)
+        if let ([target], [table]) = (&targets[..], &from[..])
             && is_plain_table(table)
             && !is_limited
-            && let Some(view) = self.target_view(&table.relation, Privilege::Delete, parent)?
-            && crate::bind::identifiers(target)?.last() == Some(&&*view.alias)
+            && let Some(view) = self.target_view(&table.first, Privilege::Delete, parent)?
+            && target.last() == view.alias
         {
-            return self.change_through(view, None, (selection.as_ref(), order_by, None), parent);
+            return self.change_through(view, None, rows, *ignores, parent);
         }
-        let (name, table) = match (&tables[..], &from[..], using) {
-            ([], [table], None) if is_plain_table(table) => {
-                if let Some(view) = self.target_view(&table.relation, Privilege::Delete, parent)? {
-                    return self.change_through(
-                        view,
-                        None,
-                        (selection.as_ref(), order_by, limit.as_ref()),
-                        parent,
-                    );
+        let (name, table) = match (&targets[..], &from[..]) {
+            ([], [table]) if is_plain_table(table) => {
+                if let Some(view) = self.target_view(&table.first, Privilege::Delete, parent)? {
+                    return self.change_through(view, None, rows, *ignores, parent);
                 }
-                self.written(&table.relation, Privilege::Delete, parent)?
+                self.written(&table.first, Privilege::Delete, parent)?
             }
-            ([_, ..], _, None) if !is_limited => {
-                return self.joined_delete(&Vec::from_iter(tables), from, selection.as_ref(), parent);
-            }
-            ([], _, Some(using))
-                if !is_limited
-                    && let Some(named) = from.iter().map(bare_name).collect::<Option<Vec<_>>>() =>
-            {
-                return self.joined_delete(&named, using, selection.as_ref(), parent);
-            }
+            ([_, ..], _) if !is_limited => return self.joined_delete(delete, parent),
             _ => {
                 return Err(syntax_error(
                     "a DELETE with joins or index hints must name its targets, and cannot have ORDER BY or LIMIT",
@@ -452,7 +345,8 @@ impl Binder<'_> {
         let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
-        let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
+        let (filter, order, limit) =
+            self.which(&names, rows.filter.as_ref(), &rows.order_by, rows.limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
         self.require_reading(&name, &table, row_expressions(filter.as_ref(), &order, &applied))?;
@@ -464,14 +358,14 @@ impl Binder<'_> {
             order,
             limit,
             table,
-            ignore: self.parsed.ignore,
+            ignore: *ignores,
         })))
     }
 
     /// The target of an UPDATE or DELETE: its name, and the table.
     fn written(
         &self,
-        relation: &ast::TableFactor,
+        relation: &ast::Table,
         needed: Privilege,
         parent: Option<&Names<'_>>,
     ) -> Result<(TableName, BoundTable), SqlError> {
@@ -512,7 +406,7 @@ impl Binder<'_> {
         &self,
         names: &Names<'_>,
         selection: Option<&ast::Expr>,
-        order_by: &[ast::OrderByExpr],
+        order_by: &[ast::SortKey],
         limit: Option<&ast::Expr>,
     ) -> Result<Meant, SqlError> {
         let names = |clause| Names { clause, ..*names };
@@ -527,15 +421,14 @@ impl Binder<'_> {
 }
 
 /// The columns that an INSERT names.
-fn inserted_names<'i>(columns: &'i [ast::ObjectName], assignments: &'i [ast::Assignment]) -> Vec<&'i str> {
-    let assigned = assignments.iter().filter_map(|assignment| match &assignment.target {
-        ast::AssignmentTarget::ColumnName(name) => Some(name),
-        ast::AssignmentTarget::Tuple(_) => None,
-    });
-    columns
+fn inserted_names(insert: &ast::Insert) -> Vec<&str> {
+    let assignments =
+        if let ast::NewRows::Set(assignments) = &insert.source { &assignments[..] } else { &[] };
+    insert
+        .columns
         .iter()
-        .chain(assigned)
-        .filter_map(|name| Some(name.0.last()?.as_ident()?.value.as_str()))
+        .chain(assignments.iter().map(|assignment| &assignment.column))
+        .map(ast::Name::last)
         .collect()
 }
 
@@ -545,27 +438,15 @@ pub fn value_count(row: usize) -> SqlError {
 }
 
 /// Whether it is one table without index hints.
-fn is_plain_table(table: &ast::TableWithJoins) -> bool {
-    table.joins.is_empty()
-        && matches!(&table.relation, ast::TableFactor::Table { index_hints, .. } if index_hints.is_empty())
-}
-
-/// The name of a target before USING.
-fn bare_name(table: &ast::TableWithJoins) -> Option<&ast::ObjectName> {
-    match &table.relation {
-        ast::TableFactor::Table { name, alias: None, .. } if is_plain_table(table) => Some(name),
-        _ => None,
-    }
+fn is_plain_table(table: &ast::Tables) -> bool {
+    table.joins.is_empty() && matches!(&table.first, ast::Table::Named(named) if named.hints.is_empty())
 }
 
 /// A filter, an order, a number.
 type Meant = (Option<Expr>, Vec<Order>, Option<Expr>);
 
-pub(in crate::bind) fn column(names: &Names<'_>, name: &ast::ObjectName) -> Result<usize, SqlError> {
-    match crate::bind::identifiers(name)?.as_slice() {
-        [qualifier @ .., name] => names.column(qualifier, name),
-        [] => Err(SqlError::not_supported("an empty name")),
-    }
+pub(in crate::bind) fn column(names: &Names<'_>, name: &ast::Name) -> Result<usize, SqlError> {
+    names.column(&name.parts()[..name.0.len() - 1], name.last())
 }
 
 /// What a statement changes its subqueries must not read: which of it they would see is not said.

@@ -183,7 +183,7 @@ pub(in crate::parse) fn definition(text: &str, mode: SqlMode) -> Result<Option<P
     let mut parser = Parser::of_program(text.as_bytes(), mode);
     let statement = parser.definition()?;
     parser.expect_end()?;
-    Ok(Some(Parsed { command: parser.parsed.command, ..Parsed::plain(statement) }))
+    Ok(Some(Parsed::plain(statement)))
 }
 
 /// If a definition begins `query`, copies it to `out` and returns its length. Its quotes and comments stay as they were written;

@@ -3,7 +3,6 @@
 pub(crate) mod body;
 mod definition;
 
-use sqlparser::ast;
 use twofold_expr::{error::SqlError, sql_mode::SqlMode, types::SqlType};
 use twofold_proto::stored_program::ProgramKind;
 
@@ -12,7 +11,7 @@ pub use self::{
     body::ConditionName,
     definition::{Characteristics, Definition, TriggerClauses},
 };
-use super::{Parse, Parsed, Parser, Scanner, Syntax, VariableName, quoting::Quoting, syntax_error};
+use super::{Parse, Parsed, Parser, Scanner, Syntax, VariableName, ast, quoting::Quoting, syntax_error};
 use crate::program::{
     codes,
     condition::{CONDITION_ITEMS, Matches},
@@ -34,6 +33,8 @@ pub enum Purpose {
     Condition,
     /// For a variable of this type.
     Variable(SqlType),
+    /// As the number of the branch that a CASE statement takes.
+    Branch,
 }
 
 /// See [`Syntax::Program`].

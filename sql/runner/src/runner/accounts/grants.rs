@@ -13,12 +13,11 @@ use super::{
     users::check_manageable,
 };
 use crate::{
-    account::{Account, Grants, LOCALHOST, Privilege as Clause, ROOT},
+    account::{Account, AccountClauses, Grants, LOCALHOST, Privilege as Clause, ROOT},
     bind::TableName,
     information,
     privilege::{ColumnObject, Level, Object, Privilege, Privileges, privilege_needed},
     program,
-    role::AccountClauses,
     runner::{Stop, run::Runner},
     session::{Identity, SYSTEM_DATABASE},
     system::table::SystemTable,

@@ -13,10 +13,10 @@ use super::{
     users::{cannot, check_manageable},
 };
 use crate::{
-    account::{Account, LOCALHOST, ROOT, Who},
+    account::{Account, AccountClauses, LOCALHOST, ROOT, Who},
     information::{View, privileges},
     privilege::{Privilege, privilege_needed},
-    role::{AccountClauses, RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
+    role::{RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
     runner::{Stop, run::Runner},
     session::Identity,
 };

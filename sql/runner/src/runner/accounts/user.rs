@@ -1,10 +1,10 @@
 //! An account, and its row in `mysql.user`.
 
 use crate::{
-    account::{Account, Described, Grants, LOCALHOST, Limits, Options, ROOT},
+    account::{Account, AccountClauses, Described, Grants, LOCALHOST, Limits, Options, ROOT},
     bind::PRIMARY,
     privilege::PartialGrants,
-    role::{AccountClauses, RoleChoice, Roles, quoted_account, quoted_accounts},
+    role::{RoleChoice, Roles, quoted_account, quoted_accounts},
     wire::password::StoredPassword,
 };
 use std::sync::Arc;

@@ -12,10 +12,10 @@ use super::{
     user::{TABLE, User, table, users_of},
 };
 use crate::{
-    account::{Account, AccountStatement, LOCALHOST, Options, ROOT, Who},
+    account::{Account, AccountClauses, AccountStatement, LOCALHOST, Options, ROOT, Who},
     parse::parse,
     privilege::{Privilege, privilege_needed},
-    role::{AccountClauses, RoleChoice, RoleStatement},
+    role::{RoleChoice, RoleStatement},
     runner::{
         Stop, Watch,
         ddl::define,
@@ -100,7 +100,7 @@ impl Runner {
         self.learn_grants().await?;
         let identity = self.session.identity.clone();
         let who = |who: &Who| who.account(&identity);
-        if let Some(RoleStatement::Activate(choice)) = &clauses.statement {
+        if let AccountStatement::Role(RoleStatement::Activate(choice)) = statement {
             self.activate_roles(choice)?;
             return Ok(Outcome::Done(Default::default()));
         }
@@ -148,7 +148,7 @@ impl Runner {
         let mut change = None;
         let held = identity.grants.global();
         match statement {
-            _ if let Some(other) = &clauses.statement => match other {
+            AccountStatement::Role(other) => match other {
                 RoleStatement::Grant { roles, .. } | RoleStatement::Revoke { roles, .. } => {
                     self.check_role_admin(roles)?
                 }
@@ -190,18 +190,20 @@ impl Runner {
         define::ensure(self.handle(), table).await?;
         let _keep_open = self.watch.as_ref().map(|watch| watch.keep_open());
         let entered = ours.enter();
-        let result = match (&change, &clauses.statement) {
+        let result = match (&change, statement) {
             (Some(change), _) => ours.change_grants(change, clauses, &identity, context).await,
-            (_, Some(other)) => ours.change_roles(other, clauses, &identity, context).await,
+            (_, AccountStatement::Role(other)) => ours.change_roles(other, clauses, &identity, context).await,
             _ => ours.change_users(statement, clauses, &identity, self.watch.as_deref(), context).await,
         };
         ours.leave(entered, result).await?;
         self.handle().refresh_accounts().await;
         if matches!(
             statement,
-            AccountStatement::Alter { .. } | AccountStatement::Drop { .. } | AccountStatement::Revoke { .. }
-        ) || matches!(clauses.statement, Some(RoleStatement::Revoke { .. } | RoleStatement::Rename(_)))
-        {
+            AccountStatement::Alter { .. }
+                | AccountStatement::Drop { .. }
+                | AccountStatement::Revoke { .. }
+                | AccountStatement::Role(RoleStatement::Revoke { .. } | RoleStatement::Rename(_))
+        ) {
             self.handle().sleep(self.thread.node.account_propagation).await;
         }
         Ok(Outcome::Done(Default::default()))
@@ -276,6 +278,7 @@ impl Runner {
             | AccountStatement::Show(_)
             | AccountStatement::ShowCreate(_)
             | AccountStatement::Flush
+            | AccountStatement::Role(_)
             | AccountStatement::ReloadTls => {}
         }
         match failed.is_empty() {

@@ -23,7 +23,7 @@ use super::{
     run::Runner,
 };
 use crate::{
-    bind::{Extras, TableName, create_statement, tree::Show, with_local_defaults},
+    bind::{TableName, create_statement, tree::Show, with_local_defaults},
     information::{self, performance::Performance, privileges::restrict_columns},
     parse::{quoting::Quoting, text::quoted},
     privilege::Privilege,
@@ -104,20 +104,14 @@ impl Runner {
     pub(crate) async fn show(
         &mut self,
         show: &Show,
-        extras: &Extras,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<(), Stop> {
-        let rows = self.shown_rows(show, extras, context).await?;
+        let rows = self.shown_rows(show, context).await?;
         output.rows(&show.columns(), rows).await
     }
 
-    async fn shown_rows(
-        &mut self,
-        show: &Show,
-        extras: &Extras,
-        context: &Context<'_>,
-    ) -> Result<Rows, SqlError> {
+    async fn shown_rows(&mut self, show: &Show, context: &Context<'_>) -> Result<Rows, SqlError> {
         let quoting = Quoting::from(self.session.sql_mode);
         let definition =
             |name: &str, statement: String| vec![name.into(), Datum::Text(quoting.shown(statement))];
@@ -127,7 +121,7 @@ impl Runner {
                     self.read_selected_gtids(condition, context).await?;
                 }
                 let mut rows = Vec::new();
-                for row in Box::pin(self.shown_rows(show, extras, context)).await? {
+                for row in Box::pin(self.shown_rows(show, context)).await? {
                     rows.extend(condition.holds(&row, context)?.then_some(row));
                 }
                 rows
@@ -225,7 +219,7 @@ impl Runner {
                     _ => named_values(self.session.global_scope().shown_variables(), pattern),
                 }
             }
-            Show::Status(pattern) => self.status_rows(extras.shows_global, pattern),
+            Show::Status(pattern, is_global) => self.status_rows(*is_global, pattern),
             Show::Warnings => diagnostics(&self.session, false).collect(),
             Show::Diagnostics { errors_only, range } => {
                 let numbered = diagnostics(&self.session, *errors_only).zip(0..);

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     bind::Transaction,
     exec::{Entered, Written},
+    parse::ast::Isolation,
     runner::{Runner, Stop, table_locks::conflicting_read_lock},
-    session::Isolation,
 };
 use twofold_cluster_client::request::{self, End};
 use twofold_proto::ids::TableSet;
@@ -59,7 +59,8 @@ impl Runner {
             Transaction::UnlockTables if self.session.locked_tables => self.commit_and_unlock().await?,
             // A snapshot that began under the global read lock outlasts it.
             Transaction::UnlockTables => Box::pin(self.unlock_tables()).await?,
-            Transaction::Commit { chain } | Transaction::Rollback { chain } => {
+            Transaction::Commit(completion) | Transaction::Rollback(completion) => {
+                let chain = &(*completion == crate::parse::ast::Completion::Chain);
                 let end = if matches!(transaction, Transaction::Commit { .. }) {
                     End::Commit
                 } else {

@@ -19,7 +19,7 @@ pub use self::{row_session::RowSession, row_write::NewRows};
 use super::handle::Handle;
 use crate::{
     exec::{self, Locked},
-    session::Isolation,
+    parse::ast::Isolation,
 };
 
 /// The open transaction, and what one transaction passes on to the next.

@@ -35,8 +35,8 @@ use super::{
 };
 use crate::{
     exec::{Locked, LockedRows, Position, Refused, Written},
+    parse::ast,
     runner::handle::{Early, Handle, Name},
-    session,
 };
 
 /// How often the cluster is told that a transaction is in use.
@@ -74,7 +74,7 @@ pub(crate) struct Open {
     /// How the data nodes treat its reads.
     pub(super) isolation: Isolation,
     /// Its level in SQL, which AND CHAIN passes on.
-    pub(super) level: session::Isolation,
+    pub(super) level: ast::Isolation,
     /// Whether its queries read one snapshot.
     pub(super) reads_snapshot: bool,
     /// That snapshot, once it is open.
@@ -169,8 +169,8 @@ impl Open {
             number: 1,
             isolation,
             level: match isolation {
-                Isolation::ReadCommitted => session::Isolation::ReadCommitted,
-                Isolation::Serializable => session::Isolation::Serializable,
+                Isolation::ReadCommitted => ast::Isolation::ReadCommitted,
+                Isolation::Serializable => ast::Isolation::Serializable,
             },
             reads_snapshot: false,
             snapshot: None,

@@ -24,8 +24,8 @@ use super::{
 use crate::{
     account::Grants,
     exec::Position,
+    parse::ast,
     runner::{Runner, durable::await_safe},
-    session,
 };
 
 /// The pause before an independent write is repeated, after it has lost its transaction.
@@ -99,8 +99,8 @@ impl RowSession {
 
     fn begin(&mut self, Begin { isolation, timestamp }: Begin) {
         self.runner.session.next_isolation = Some(match isolation {
-            Isolation::ReadCommitted => session::Isolation::ReadCommitted,
-            Isolation::Serializable => session::Isolation::Serializable,
+            Isolation::ReadCommitted => ast::Isolation::ReadCommitted,
+            Isolation::Serializable => ast::Isolation::Serializable,
         });
         self.runner.begin(None);
         self.runner.transaction.open =

@@ -20,8 +20,8 @@ use twofold_proto::{
 use crate::{
     bind::tree::Statement,
     exec::{Consistency, IndexScan, Pending, Replies, Snapshot, statement::Compiled},
+    parse::ast::Isolation,
     runner::{handle::Handle, run::Runner},
-    session::Isolation,
 };
 
 /// An open snapshot. It is closed when this and its scans are dropped.

@@ -1,6 +1,7 @@
 //! The names of types, in column definitions and in CAST.
 
-use sqlparser::ast::{self, DataType};
+use std::fmt;
+
 use twofold_expr::{
     decimal::SCALE_MAX,
     declared::{Declared, NumberFormat, list_type},
@@ -23,53 +24,37 @@ const SET_MEMBERS_MAX: usize = 64;
 const WIDTH_MAX: u32 = 255;
 
 /// A type as it is written.
-#[derive(Default)]
-pub(in crate::bind) struct TypeName {
-    /// Its words in lower case, without UNSIGNED, SIGNED and ZEROFILL.
-    name: String,
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TypeName {
+    /// Its words in lower case, without the attributes UNSIGNED, SIGNED and ZEROFILL.
+    pub name: String,
     /// The numbers in its parentheses.
-    arguments: Vec<u32>,
-    unsigned: bool,
-    zerofill: bool,
+    pub arguments: Vec<u32>,
+    pub(super) unsigned: bool,
+    pub(super) zerofill: bool,
     /// The members of an ENUM or SET, without trailing spaces.
     pub members: Vec<String>,
 }
 
+impl fmt::Display for TypeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        if !self.arguments.is_empty() {
+            write!(f, "({})", self.arguments.iter().map(u32::to_string).collect::<Vec<_>>().join(","))?;
+        }
+        f.write_str(if self.unsigned { " unsigned" } else { "" })
+    }
+}
+
 impl TypeName {
-    pub fn new(data_type: &DataType) -> TypeName {
-        let list = |name: &str, members: Vec<&String>| TypeName {
-            name: name.to_owned(),
-            members: members.iter().map(|member| member.trim_end_matches(' ').to_owned()).collect(),
-            ..TypeName::default()
-        };
-        fn plain(member: &ast::EnumMember) -> Option<&String> {
-            if let ast::EnumMember::Name(name) = member { Some(name) } else { None }
-        }
-        match data_type {
-            DataType::Enum(members, None) if let Some(names) = members.iter().map(plain).collect() => {
-                list("enum", names)
-            }
-            DataType::Set(members) => list("set", members.iter().collect()),
-            other => {
-                let mut type_name = TypeName::default();
-                type_name.append(&other.to_string());
-                type_name
-            }
-        }
+    /// The type with this name, without arguments and attributes.
+    pub fn new(name: &str) -> TypeName {
+        TypeName { name: name.to_lowercase(), ..TypeName::default() }
     }
 
-    fn append(&mut self, text: &str) {
-        for word in text.to_lowercase().split([' ', '(', ',', ')']) {
-            match word {
-                "" | "signed" => {}
-                "unsigned" => self.unsigned = true,
-                "zerofill" => (self.unsigned, self.zerofill) = (true, true),
-                _ if word.bytes().all(|byte| byte.is_ascii_digit()) => {
-                    self.arguments.push(word.parse().unwrap_or(u32::MAX))
-                }
-                _ => self.name = format!("{} {word}", self.name).trim_start().to_owned(),
-            }
-        }
+    /// Whether it is the type with this name in lower case, without arguments and attributes.
+    pub fn is(&self, name: &str) -> bool {
+        self.name == name && self.arguments.is_empty() && !self.unsigned
     }
 
     /// Whether it implies the character set `utf8mb3`.
@@ -173,7 +158,7 @@ impl TypeName {
         Ok(match (&*self.name, &self.arguments[..]) {
             _ if number != Null => number,
             (name, _) if self.unsigned => {
-                return Err(crate::bind::syntax_error(format_args!("{name} cannot be UNSIGNED or ZEROFILL")));
+                return Err(super::syntax_error(format_args!("{name} cannot be UNSIGNED or ZEROFILL")));
             }
             ("bool" | "boolean", []) => Bool,
             ("serial", []) => SqlType::UNSIGNED,
@@ -284,37 +269,37 @@ fn too_precise(column: &str, precision: u32, most: u8) -> SqlError {
     SqlError::new(codes::TOO_BIG_PRECISION, text)
 }
 
-pub(in crate::bind) fn wrong_specifier(column: &str) -> SqlError {
+/// Error 1063.
+pub fn wrong_specifier(column: &str) -> SqlError {
     SqlError::new(codes::WRONG_COLUMN_SPECIFIER, format!("Incorrect column specifier for column '{column}'"))
 }
 
-/// The type of a computed column of this name.
-pub(in crate::bind) fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, SqlError> {
-    TypeName::new(data_type).declared(name, false, 4).map(|declared| declared.sql_type)
-}
+impl TypeName {
+    /// The type of a computed column of this name.
+    pub fn column_type(&self, column: &str) -> Result<SqlType, SqlError> {
+        self.declared(column, false, 4).map(|declared| declared.sql_type)
+    }
 
-/// The type that CAST makes.
-pub(in crate::bind) fn cast_type(data_type: &DataType) -> Result<SqlType, SqlError> {
-    use DataType as Ast;
-    let refused = || SqlError::not_supported(format_args!("CAST to {data_type}"));
-    let type_name = TypeName::new(data_type);
-    match data_type {
-        Ast::Signed | Ast::SignedInteger => Ok(SqlType::BIGINT),
-        Ast::Unsigned | Ast::UnsignedInteger => Ok(SqlType::UNSIGNED),
-        _ if type_name.unsigned || type_name.is_national() || type_name.special_type().is_some() => {
-            Err(refused())
+    /// The type that CAST makes.
+    pub fn cast_type(&self) -> Result<SqlType, SqlError> {
+        let refused = || SqlError::not_supported(format_args!("CAST to {}", self.to_string().to_uppercase()));
+        match (&*self.name, &self.arguments[..]) {
+            _ if self.unsigned || self.is_national() || self.special_type().is_some() => Err(refused()),
+            ("signed" | "signed integer", []) => Ok(SqlType::BIGINT),
+            ("unsigned" | "unsigned integer", []) => Ok(SqlType::UNSIGNED),
+            ("char" | "character", []) => Ok(SqlType::Varchar(u32::MAX)),
+            ("binary", []) => Ok(SqlType::Varbinary(u32::MAX)),
+            _ => match self.sql_type("CAST") {
+                Ok(SqlType::Char(chars)) => Ok(SqlType::Varchar(chars)),
+                Ok(SqlType::Binary(bytes)) => Ok(SqlType::Varbinary(bytes)),
+                Ok(cast @ (SqlType::Double | SqlType::Float)) if self.arguments.len() < 2 => Ok(cast),
+                Ok(
+                    cast
+                    @ (SqlType::Decimal { .. } | SqlType::Date | SqlType::Time(_) | SqlType::DateTime(_)),
+                ) => Ok(cast),
+                Err(error) if error.code != codes::NOT_SUPPORTED => Err(error),
+                _ => Err(refused()),
+            },
         }
-        Ast::Char(None) | Ast::Character(None) => Ok(SqlType::Varchar(u32::MAX)),
-        Ast::Binary(None) => Ok(SqlType::Varbinary(u32::MAX)),
-        _ => match type_name.sql_type("CAST") {
-            Ok(SqlType::Char(chars)) => Ok(SqlType::Varchar(chars)),
-            Ok(SqlType::Binary(bytes)) => Ok(SqlType::Varbinary(bytes)),
-            Ok(cast @ (SqlType::Double | SqlType::Float)) if type_name.arguments.len() < 2 => Ok(cast),
-            Ok(
-                cast @ (SqlType::Decimal { .. } | SqlType::Date | SqlType::Time(_) | SqlType::DateTime(_)),
-            ) => Ok(cast),
-            Err(error) if error.code != codes::NOT_SUPPORTED => Err(error),
-            _ => Err(refused()),
-        },
     }
 }
