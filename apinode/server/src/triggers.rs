@@ -18,8 +18,8 @@ use twofold_proto::{
 };
 use twofold_runtime::panics::contain;
 use twofold_sql::{
+    account::Identity,
     runner::{NewRows, RowSession},
-    session::Identity,
 };
 
 use crate::{access::Principal, limits::Share, sql};

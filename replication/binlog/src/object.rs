@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use twofold_sql::{bind::TableName, parse::text::quoted};
+use twofold_sql::name::{TableName, quoted};
 
 use crate::table::qualified;
 

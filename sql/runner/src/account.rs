@@ -142,7 +142,7 @@ pub enum Who {
 
 impl Who {
     /// The account that it means in a session.
-    pub(crate) fn account(&self, identity: &crate::session::Identity) -> Account {
+    pub(crate) fn account(&self, identity: &crate::account::Identity) -> Account {
         match self {
             Who::Current => identity.account.clone(),
             Who::Account(account) => account.clone(),
@@ -286,6 +286,25 @@ pub struct AccountCommand {
     pub statement: AccountStatement,
     /// Its clauses.
     pub clauses: AccountClauses,
+}
+
+/// Whose connection it is.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// Who it says it is, and the host that it comes from.
+    pub said: Account,
+    /// The user as whom it was let in.
+    pub account: Account,
+    /// What it may use.
+    pub grants: Arc<Grants>,
+}
+
+impl Identity {
+    /// `root`, from this machine.
+    pub fn root() -> Identity {
+        let root = Account::new(ROOT, LOCALHOST);
+        Identity { said: root.clone(), account: root, grants: Grants::everything() }
+    }
 }
 
 #[cfg(test)]

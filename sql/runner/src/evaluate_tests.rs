@@ -12,9 +12,10 @@ use twofold_expr::{
 use twofold_proto::collation::Collation;
 
 use crate::{
+    account::Identity,
     bind::{Binder, tree::Statement},
     parse::{parse, text},
-    session::{Identity, Session},
+    session::Session,
 };
 
 /// The value of an expression, and the numbers of what was warned of.

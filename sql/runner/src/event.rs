@@ -10,7 +10,7 @@ use twofold_expr::{
 };
 use twofold_proto::stored_program::StoredProgram;
 
-use crate::parse::text::quoted;
+use crate::name::quoted;
 
 pub(crate) const SECOND: i64 = 1_000_000;
 

@@ -7,7 +7,6 @@ mod partitions;
 pub(crate) mod performance;
 pub mod privileges;
 pub mod programs;
-pub mod sizes;
 pub mod views;
 
 use std::{collections::BTreeMap, iter, sync::Arc};
@@ -31,11 +30,13 @@ use self::{
     performance::Performance,
 };
 use super::{
-    bind::{PRIMARY, TableName, default_collation_name, escaped_expression, shown_comment},
-    session::OWN_DATABASE,
+    bind::{PRIMARY, default_collation_name, escaped_expression, shown_comment},
     system::table::SystemTable,
 };
-use crate::bind::described_columns;
+use crate::{
+    bind::described_columns,
+    name::{OWN_DATABASE, TableName},
+};
 
 /// The database's name.
 pub const DATABASE: &str = crate::session::INFORMATION_SCHEMA;

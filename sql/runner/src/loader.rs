@@ -9,6 +9,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::{
         Context, datum_type,
+        json::stored_input,
         store::{implicit_value, stored_value},
         tree::Expr,
         variable::{UserValue, check_size},
@@ -25,7 +26,6 @@ use crate::{
     },
     delimited::{Line, Reader},
     file_charset::{FileCharset, Flaw},
-    rewrite::json_text,
 };
 
 /// The rules by which a [`Load`] makes rows.
@@ -195,7 +195,7 @@ impl<'l> Loading<'l> {
                         }
                     };
                     let is_json = declared.sql_type == SqlType::Json && table.schema.has_normal_json();
-                    let value = if is_json { json_text::input_value(value) } else { value };
+                    let value = if is_json { stored_input(value) } else { value };
                     self.set(&mut row, slot, value, context)?;
                 }
             }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::session::OWN_DATABASE;
+use twofold_expr::error::{SqlError, codes};
+use twofold_proto::catalog::Purpose;
 
 /// Characters of a name.
 pub const NAME_MAX: usize = 64;
@@ -36,5 +37,34 @@ impl TableName {
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.database, self.table)
+    }
+}
+
+/// The database of tables whose names in the catalog have no database.
+pub const OWN_DATABASE: &str = "twofold";
+
+/// A name as statements have it, in backticks.
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+impl TableName {
+    /// Checks that a statement may give a table this name.
+    pub(crate) fn check_new(&self) -> Result<(), SqlError> {
+        check_name(&self.table)?;
+        if Purpose::of(&self.catalog()).is_hidden() {
+            let text = format!("Incorrect table name '{}'", self.table);
+            return Err(SqlError::new(codes::WRONG_TABLE_NAME, text));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), SqlError> {
+    match name.chars().count() {
+        1..=NAME_MAX => Ok(()),
+        _ => {
+            Err(SqlError::new(codes::NAME_TOO_LONG, format!("Identifier name '{name}' is empty or too long")))
+        }
     }
 }

@@ -1,10 +1,11 @@
 //! MySQL's static privileges, and the objects on which they are granted.
 
-mod checks;
 mod columns;
 mod grants;
 mod partial;
 
+use crate::name::quoted;
+pub use crate::session::checks::privilege_needed;
 pub(crate) use columns::ColumnObject;
 
 use std::{
@@ -14,8 +15,7 @@ use std::{
 
 use twofold_proto::operation::OperationKind;
 
-pub use self::{checks::privilege_needed, partial::PartialGrants};
-use crate::parse::text::quoted;
+pub use self::partial::PartialGrants;
 
 macro_rules! privileges {
     ($($variant:ident = $name:literal,)*) => {

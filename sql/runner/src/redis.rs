@@ -13,7 +13,7 @@ use crate::{
     account::{LOCALHOST, ROOT},
     bind::tree::BoundTable,
     information,
-    parse::text::quoted,
+    name::quoted,
     rewrite::conditions::ColumnId,
 };
 

@@ -10,9 +10,9 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::TableName,
     event::{Event, Schedule},
-    parse::{Scanner, lexer::Kind, text::quoted},
+    name::{TableName, quoted},
+    parse::{Scanner, lexer::Kind},
     system::table::SystemTable,
 };
 

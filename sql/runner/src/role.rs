@@ -9,7 +9,7 @@ use twofold_expr::error::{SqlError, codes};
 
 use crate::{
     account::{Account, Grants, Who},
-    parse::text::quoted,
+    name::quoted,
 };
 
 /// The most roles that are granted to one account.

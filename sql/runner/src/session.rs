@@ -1,6 +1,7 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
-pub(crate) mod globals;
+pub(crate) mod checks;
+mod globals;
 pub(crate) mod hints;
 mod locale;
 mod registry;
@@ -30,49 +31,25 @@ use twofold_proto::{
 
 pub(crate) use self::locale::Locale;
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
-use super::{
-    account::{Account, Grants, LOCALHOST, ROOT},
-    privilege::Privilege,
-};
-use crate::parse::ast::Isolation;
+use super::{account::Grants, privilege::Privilege};
+use crate::{account::Identity, parse::ast::Isolation};
 use twofold_proto::mysql_replication::BinaryLog;
 
 /// The version that clients are told. They take what begins with 8 for a server of MySQL's dialect with all that is new in it.
 pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
 /// Bytes of a packet. The largest value fits as a hexadecimal or escaped literal.
 pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
-/// The database of tables whose names in the catalog have no database.
-pub const OWN_DATABASE: &str = "twofold";
+
 /// The database of accounts and other internal tables.
 pub const SYSTEM_DATABASE: &str = "mysql";
 /// The database that describes all others.
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
-/// The system variables whose values come from the writer of the binary log.
-pub(crate) const GTID_VARIABLES: [&str; 2] = ["gtid_executed", "gtid_purged"];
+
 /// See [`crate::information::ENGINE`].
 pub(crate) const ENGINE: &str = "InnoDB";
 /// The highest value of `query_memory`, in bytes.
 pub const QUERY_MEMORY_MAX: usize = 1 << 40;
 const QUERY_MEMORY: &str = "query_memory";
-
-/// Whose connection it is.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    /// Who it says it is, and the host that it comes from.
-    pub said: Account,
-    /// The user as whom it was let in.
-    pub account: Account,
-    /// What it may use.
-    pub grants: Arc<Grants>,
-}
-
-impl Identity {
-    /// `root`, from this machine.
-    pub fn root() -> Identity {
-        let root = Account::new(ROOT, LOCALHOST);
-        Identity { said: root.clone(), account: root, grants: Grants::everything() }
-    }
-}
 
 /// All that a session contributes to a bound statement. Sessions in which it is equal can share bound statements.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

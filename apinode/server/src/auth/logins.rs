@@ -17,10 +17,9 @@ use tokio::{sync::Notify, time::sleep};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_sql::{
-    account::{Account, Grants},
+    account::{Account, Grants, Identity},
     role::RoleChoice,
     runner::accounts::user::User,
-    session::Identity,
     wire::password::StoredPassword,
 };
 

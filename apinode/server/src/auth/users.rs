@@ -19,11 +19,11 @@ use twofold_proto::{
 };
 use twofold_runtime::Origin;
 use twofold_sql::{
-    account::{Account, LOCALHOST, ROOT},
-    bind::{PRIMARY, TableName, table::rows, tree::BoundTable},
+    account::{Account, Identity, LOCALHOST, ROOT},
+    bind::{PRIMARY, table::rows, tree::BoundTable},
+    name::TableName,
     role::RoleGraph,
     runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
-    session::Identity,
     wire::password::StoredPassword,
 };
 

@@ -16,10 +16,7 @@ use twofold_proto::{
     schema::Schema,
     value::ValueRef,
 };
-use twofold_sql::{
-    bind::RowDefaults,
-    session::{Identity, Session},
-};
+use twofold_sql::{account::Identity, bind::RowDefaults, session::Session};
 
 use super::{
     convert::value_of,

@@ -9,11 +9,11 @@ use twofold_proto::{
     stored_program::ProgramKind, value::ValueRef,
 };
 use twofold_sql::{
+    account::Identity,
     bind::create_statement,
     information::{programs, views},
-    parse::text::quoted,
+    name::quoted,
     privilege::Privilege,
-    session::Identity,
 };
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 

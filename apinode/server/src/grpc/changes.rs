@@ -20,10 +20,7 @@ use twofold_proto::{
     figure::Figure,
     time::ClusterTime,
 };
-use twofold_sql::{
-    privilege::Privilege,
-    session::{Identity, SYSTEM_DATABASE},
-};
+use twofold_sql::{account::Identity, privilege::Privilege, session::SYSTEM_DATABASE};
 use twofold_stream::subscription::{
     Action, Change, Filter, MayRead, Object, Origin, ResumeToken, RowBatch, SchemaChange, Subscription,
 };

@@ -21,8 +21,8 @@ use twofold_proto::{
     time::ClusterTime,
 };
 use twofold_sql::{
+    account::Identity,
     runner::{NewRows, RowSession},
-    session::Identity,
 };
 
 use super::{

@@ -21,7 +21,7 @@ use twofold_proto::{
 };
 use twofold_runtime::clock::Clock;
 use twofold_sql::{
-    bind::TableName,
+    name::TableName,
     parse::{quoting::Quoting, text},
     runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares},
     session::idle_timeout,
@@ -82,7 +82,7 @@ impl Script {
                 format!("cannot convert `{}`: in SQL, that name means table `{}`", request.name, name.table);
             return Err(Error::new(ErrorCode::BadTable, text));
         }
-        let [database, table] = [name.database, name.table].map(|part| text::quoted(&part));
+        let [database, table] = [name.database, name.table].map(|part| crate::name::quoted(&part));
         let sql = format!("ALTER TABLE {database}.{table} STORAGE {storage}");
         Ok(Script::new(pb::SqlRequest { sql, ..Default::default() }))
     }

@@ -30,8 +30,8 @@ use twofold_proto::{
     message::TransactionState,
 };
 use twofold_sql::{
+    account::Identity,
     runner::{NewRows, RowSession, accounts::revoked},
-    session::Identity,
 };
 
 use super::{

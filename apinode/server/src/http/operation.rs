@@ -12,7 +12,7 @@ use twofold_proto::{
     schema::{ColumnType, Schema},
     time::ClusterTime,
 };
-use twofold_sql::{privilege::Privileges, session::OWN_DATABASE};
+use twofold_sql::{name::OWN_DATABASE, privilege::Privileges};
 
 use super::{
     json::{Json, Scalar, choice, flag, required},

@@ -43,10 +43,9 @@ use twofold_proto::{
     time::ClusterTime,
 };
 use twofold_sql::{
-    account::Grants,
+    account::{Grants, Identity},
     privilege::Privilege,
     runner::{NewRows, RowSession},
-    session::Identity,
 };
 
 use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};

@@ -7,8 +7,8 @@ use twofold_redis::{
     spec::{Class, Command},
 };
 use twofold_sql::{
+    account::Identity,
     privilege::{Privilege, Privileges},
-    session::Identity,
 };
 
 use super::words::database;

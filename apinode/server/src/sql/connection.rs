@@ -19,14 +19,14 @@ use twofold_proto::error::Error;
 use twofold_runtime::panics::{Panicked, contain};
 use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
 use twofold_sql::{
-    account::Account,
+    account::{Account, Identity},
     bind::tree::{Delivery, Statement},
     parse::{parse, text},
     runner::{
         Counter, Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User,
         is_like,
     },
-    session::{Identity, PACKET_MAX, Timeouts, VERSION, idle_timeout},
+    session::{PACKET_MAX, Timeouts, VERSION, idle_timeout},
     wire::{
         capability,
         command::Command,
@@ -541,7 +541,7 @@ impl Connection {
 
     /// The columns of a table, by which clients complete names.
     async fn field_list(&mut self, table: &[u8], pattern: &[u8]) -> Result<(), SqlError> {
-        let parsed = parse(&format!("SELECT * FROM {}", text::quoted(&self.name(table)?)))?;
+        let parsed = parse(&format!("SELECT * FROM {}", crate::name::quoted(&self.name(table)?)))?;
         let (statement, _) = self.runner.bind(&parsed, &[]).await?;
         if let Statement::Select(select) = &**statement {
             let pattern = Some(self.name(pattern)?).filter(|pattern| !pattern.is_empty());

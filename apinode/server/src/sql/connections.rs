@@ -25,7 +25,10 @@ use twofold_proto::{
 };
 use twofold_runtime::{audit, clock::Clock};
 use twofold_sql::{
-    account::Account, privilege::Privilege, runner::Audited, session::Identity, system::lock_waits::Client,
+    account::{Account, Identity},
+    privilege::Privilege,
+    runner::Audited,
+    system::lock_waits::Client,
 };
 
 use super::host::Process;

@@ -32,9 +32,8 @@ use twofold_proto::{
 };
 use twofold_runtime::{Credentials, Local, scrape};
 use twofold_sql::{
-    account::Account,
+    account::{Account, Identity},
     privilege::Privilege,
-    session::Identity,
     system::lock_waits::{Client, Clients},
 };
 

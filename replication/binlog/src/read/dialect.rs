@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twofold_sql::parse::{quoting::Quoting, text::quoted};
+use twofold_sql::{name::quoted, parse::quoting::Quoting};
 
 use super::words::{Word, words};
 use crate::table::put_bytes;

@@ -7,7 +7,7 @@ use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_proto::{catalog::TableDef, collation::Repertoire, constraint::CheckState};
 use twofold_sql::{
     bind::table_text::{ColumnText, Constraint, ConstraintText, TableText},
-    parse::text::quoted,
+    name::quoted,
 };
 
 use super::{

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{message::Catalog, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
-    bind::TableName,
     event,
     information::{programs, views},
+    name::TableName,
 };
 
 use super::{Statement, definitions::Replica, words::pieces};

@@ -11,11 +11,8 @@ use twofold_proto::{
     value::Value,
 };
 use twofold_sql::{
-    bind::{
-        TableName,
-        table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText},
-    },
-    parse::text::quoted,
+    bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText},
+    name::{TableName, quoted},
 };
 
 use super::{

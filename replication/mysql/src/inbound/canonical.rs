@@ -16,12 +16,12 @@ use twofold_expr::{
 };
 use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql::{
-    bind::{
-        Binder, Define, ProgramDefinition, TableName, Views, constraint, settle_default, tree::Statement,
-    },
+    account::Identity,
+    bind::{Binder, Define, ProgramDefinition, Views, constraint, settle_default, tree::Statement},
     information::{programs, views},
+    name::TableName,
     parse::{ENGINES_WITHOUT_ROWS, parse_in},
-    session::{Identity, Session},
+    session::Session,
 };
 
 use super::{

@@ -7,7 +7,7 @@ use twofold_binlog::{
     read::Scope,
     table::literal,
 };
-use twofold_sql::bind::TableName;
+use twofold_sql::name::TableName;
 
 use super::Session;
 use crate::Result;

@@ -14,9 +14,8 @@ use twofold_binlog::{
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
 use twofold_sql::{
-    bind::TableName,
     information::{programs, views},
-    parse::text::quoted,
+    name::{TableName, quoted},
 };
 
 use super::{

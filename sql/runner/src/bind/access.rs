@@ -9,12 +9,13 @@ use twofold_expr::{
 use twofold_proto::catalog::Purpose;
 
 use super::{
-    Binder, TableName,
+    Binder,
     definitions::constraint::Declaration,
     tree::{Apply, BoundTable, From, Made, Order, Output, Rows, Source, What},
 };
 use crate::{
     information,
+    name::TableName,
     privilege::{Privilege, Privileges},
     system::table::SystemTable,
 };

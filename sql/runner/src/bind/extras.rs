@@ -13,7 +13,8 @@ use twofold_proto::{
     ids::TableId,
 };
 
-use super::{Binder, TableName, expressions::variable_copies::VariableCopies};
+use super::{Binder, expressions::variable_copies::VariableCopies};
+use crate::name::TableName;
 
 /// What the executor needs besides a [`Statement`](super::tree::Statement).
 #[derive(Clone, Debug, Default)]

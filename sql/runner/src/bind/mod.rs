@@ -74,14 +74,11 @@ pub use self::{
 use super::{
     parse::{ExplainFormat, Parsed, Syntax, syntax_error},
     privilege::Privilege,
-    session::{OWN_DATABASE, Session},
+    session::Session,
     system::table::SystemTable,
 };
-use crate::parse::ast;
-pub use crate::{
-    name::{NAME_MAX, TableName},
-    parse::number::number,
-};
+use crate::name::TableName;
+use crate::{name::OWN_DATABASE, parse::ast};
 
 /// Resolves the names of one statement.
 pub struct Binder<'a> {
@@ -108,7 +105,7 @@ pub struct Binder<'a> {
     views: Option<&'a Views<'a>>,
     programs: Option<&'a dyn Programs>,
     /// The variables of the stored program that the statement belongs to.
-    locals: Option<&'a crate::program::Locals>,
+    locals: Option<&'a crate::parse::program::variable::Locals>,
     calls_functions: Cell<bool>,
     within: Option<&'a queries::view::Within<'a>>,
     written_view: RefCell<Option<writes::view_write::WrittenView>>,

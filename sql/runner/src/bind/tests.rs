@@ -2,8 +2,8 @@ use twofold_proto::catalog::TableDef;
 
 use super::{tree::Statement, *};
 use crate::{
+    account::Identity,
     parse::{parse, text},
-    session::Identity,
 };
 
 /// A table `t` of the database `d`.

@@ -7,7 +7,7 @@ use twofold_proto::schema::Schema;
 pub(crate) use super::queries::evaluation::{
     Frequency, References, assigns_variables, follows_input, values_follow_input,
 };
-use super::{Define, TableName, Transaction};
+use super::{Define, Transaction};
 pub use super::{
     commands::{
         command::Setting,
@@ -32,7 +32,7 @@ pub use super::{
         write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update},
     },
 };
-use crate::account::AccountStatement;
+use crate::{account::AccountStatement, name::TableName};
 
 /// A statement, its names resolved.
 #[derive(Clone, PartialEq, Debug)]

@@ -35,11 +35,11 @@ use super::{
 };
 use crate::{
     bind::{
-        TableName,
         expressions::variable_copies::VariableCopies,
         tree::{BoundTable, Statement},
     },
     counter::Counter,
+    name::TableName,
     plan::{exact_range::KnownIndex, operators::Subquery, optimize::Facts, statement::Query},
     wire::result::{DefinitionCache, Done, ResultColumn},
 };

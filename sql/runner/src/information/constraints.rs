@@ -3,7 +3,10 @@
 use twofold_expr::value::Datum;
 use twofold_proto::{constraint::CheckState, schema::Schema};
 
-use crate::bind::{PRIMARY, TableName, definitions::constraint::published};
+use crate::{
+    bind::{PRIMARY, definitions::constraint::published},
+    name::TableName,
+};
 
 /// For `TABLE_CONSTRAINTS`.
 pub(super) fn table_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {

@@ -5,10 +5,7 @@ use std::iter;
 use twofold_expr::value::Datum;
 use twofold_proto::schema::Schema;
 
-use crate::{
-    bind::{TableName, table_text::placement},
-    parse::logical_partitions::LogicalPartitions,
-};
+use crate::{bind::table_text::placement, name::TableName, parse::logical_partitions::LogicalPartitions};
 
 /// One row for each logical partition of a table, or else one for the table.
 pub(super) fn rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {

@@ -2,7 +2,7 @@
 
 use twofold_expr::types::SqlType;
 
-use crate::{bind::TableName, parse::digest::TEXT_MAX};
+use crate::{name::TableName, parse::digest::TEXT_MAX};
 
 /// The database's name.
 pub const DATABASE: &str = "performance_schema";

@@ -10,12 +10,12 @@ use twofold_proto::{
 
 use super::defined_column_rows;
 use crate::{
-    account::Account,
-    bind::TableName,
-    parse::text::quoted,
+    account::{Account, Identity},
+    name::{TableName, quoted},
+    parse::program::Mode,
     privilege::{Privilege, Privileges},
-    program::{Mode, Program},
-    session::{Identity, Session},
+    program::Program,
+    session::Session,
 };
 
 /// The account of a program's definer.

@@ -5,8 +5,8 @@ use twofold_proto::sql_view::SqlView;
 
 use super::own_table_row;
 use crate::{
-    bind::TableName,
-    parse::{text::quoted, view::CheckOption},
+    name::{TableName, quoted},
+    parse::view::CheckOption,
 };
 
 /// The client character set that is reported for every view. Definitions are stored in UTF-8, whatever their client sent.

@@ -2,7 +2,8 @@
 
 use twofold_expr::{error::SqlError, sql_mode::SqlMode, time_zone::TimeZone};
 
-use super::{Parse, Parser, scanner::Scanner, text::quoted};
+use super::{Parse, Parser, scanner::Scanner};
+use crate::name::quoted;
 
 /// The column with the expiry times of single rows: Unix times in milliseconds, or NULL for a row that does not expire.
 pub const COLUMN: &str = "_expiry_ms";

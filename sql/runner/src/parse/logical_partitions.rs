@@ -6,7 +6,8 @@ use std::fmt;
 
 use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 
-use super::{Parser, ast::Name, scanner::Scanner, text::quoted};
+use super::{Parser, ast::Name, scanner::Scanner};
+use crate::name::quoted;
 
 pub(crate) const MAXVALUE: &str = "MAXVALUE";
 /// As in MySQL.

@@ -76,7 +76,7 @@ use self::{
     program::{ProgramName, ProgramSyntax},
     scanner::Parse,
 };
-pub(crate) use self::{parser::Parser, scanner::Scanner, session::ALL_VARIABLES};
+pub(crate) use self::{operand::GTID_VARIABLES, parser::Parser, scanner::Scanner, session::ALL_VARIABLES};
 use super::account::AccountCommand;
 
 /// What a statement says.
@@ -231,7 +231,7 @@ pub struct Parsed {
     /// The variables of SELECT … INTO.
     pub(crate) into: Vec<VariableName>,
     /// In a stored program, the variables that it can see.
-    pub locals: Option<crate::program::Locals>,
+    pub locals: Option<crate::parse::program::variable::Locals>,
     /// The user variables that its expressions assign, in lower case.
     pub(crate) assigned: BTreeSet<String>,
     /// Whether it reads or writes rows of any source but DUAL.

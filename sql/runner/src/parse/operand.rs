@@ -7,7 +7,6 @@ use super::{
     ast::{Call, Case, Expr, Literal, Name, TemporalType},
     lexer::Kind,
 };
-use crate::session::GTID_VARIABLES;
 
 /// Functions that need no parentheses.
 const NILADIC: [&str; 9] = [
@@ -185,3 +184,6 @@ impl Parser<'_> {
         self.expect("END").map(|()| Expr::Case(Box::new(Case { operand, branches, otherwise })))
     }
 }
+
+/// The system variables whose values come from the writer of the binary log.
+pub(crate) const GTID_VARIABLES: [&str; 2] = ["gtid_executed", "gtid_purged"];

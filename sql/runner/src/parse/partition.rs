@@ -6,8 +6,8 @@ use super::{
     Parse, Parser,
     logical_partitions::{LogicalPartitions, MAXVALUE, PARTITIONS_MAX, Partition, PartitionChange, Scheme},
     scanner::{Scanner, string},
-    text::quoted,
 };
+use crate::name::quoted;
 
 /// PARTITION BY KEY or HASH.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use twofold_expr::{
     charset::Charset,
-    expression::{convert::hex_number, string::unhex},
+    expression::{convert::hex_number, json::stored_input, string::unhex},
     types::SqlType,
     value::Datum,
 };
@@ -16,7 +16,6 @@ use super::{
     number::{checked_number, number},
     scanner::string,
 };
-use crate::rewrite::json_text;
 
 /// Rows of literals, as they are written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -122,7 +121,7 @@ impl PlainRows {
             return Some(self.charset.original_bytes(&value).map_or(value, Datum::Binary));
         }
         if self.normalizes_json && self.types.get(column) == Some(&SqlType::Json) {
-            return Some(json_text::input_value(value));
+            return Some(stored_input(value));
         }
         Some(value)
     }

@@ -203,11 +203,6 @@ pub fn decode(statement: &[u8], charset: Charset) -> Result<Cow<'_, str>, SqlErr
     Ok((text + strictly(rest)?.as_ref()).into())
 }
 
-/// A name as statements have it, in backticks.
-pub fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 fn is_quote(byte: u8) -> bool {
     matches!(byte, b'\'' | b'"' | b'`')
 }

@@ -1,7 +1,7 @@
 //! Privileges on columns.
 
 use super::{Level, Object, Privilege, Privileges};
-use crate::{account::Grants, parse::text::quoted};
+use crate::{account::Grants, name::quoted};
 
 /// A column that privileges can be granted on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -8,7 +8,7 @@ use twofold_proto::collation::Collation;
 use super::{Level, Object, Privilege, Privileges};
 use crate::{
     account::{Account, Grants},
-    parse::text::quoted,
+    name::quoted,
 };
 
 fn matches(database: &str, pattern: &str) -> bool {

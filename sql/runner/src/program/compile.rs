@@ -15,10 +15,7 @@ use twofold_proto::{
     stored_program::{ProgramKind, StoredProgram, TriggerEvent},
 };
 
-use super::{
-    Action, CLOCK_SLOT, Environment, Handler, HandlerScope, Instruction, Locals, Program, Row, Variable,
-    codes, condition::Matches,
-};
+use super::{Action, Environment, Handler, HandlerScope, Instruction, Program};
 use crate::{
     bind::variable_column,
     parse::{
@@ -26,6 +23,9 @@ use crate::{
         program::{
             ConditionName, Purpose,
             body::{Arm, Declaration, Node, Text},
+            codes,
+            condition::Matches,
+            variable::{CLOCK_SLOT, Locals, Row, Variable},
         },
     },
 };

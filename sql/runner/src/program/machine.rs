@@ -12,7 +12,14 @@ use twofold_expr::{
     value::Datum,
 };
 
-use super::{Action, CLOCK_SLOT, Program, Variable, codes, condition::Caught};
+use crate::{
+    parse::program::{
+        codes,
+        condition::Caught,
+        variable::{CLOCK_SLOT, Variable},
+    },
+    program::{Action, Program},
+};
 
 /// The values that a task has produced. For a statement, each comes with the slot that it assigns to.
 pub type Values = Vec<(usize, Datum)>;

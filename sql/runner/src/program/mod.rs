@@ -4,13 +4,9 @@
 //! SQL: the machine hands out the program's statements and expressions as tasks. They are parsed once and bound when they first
 //! run, with the program's variables as their parameters.
 
-pub mod codes;
 mod compile;
-pub mod condition;
-mod machine;
-pub(crate) mod routine;
+pub mod machine;
 mod statements;
-mod variable;
 
 use std::{ops::Range, sync::Arc};
 
@@ -21,23 +17,9 @@ use twofold_proto::{
     stored_program::{ProgramKind, StoredProgram},
 };
 
-use self::condition::Matches;
-pub use self::{
-    machine::{Machine, Task, Values},
-    variable::{CLOCK_SLOT, Locals, Row, Variable},
-};
-use crate::parse::Parsed;
-
-/// The direction in which a parameter passes a value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// To the routine.
-    In,
-    /// To its caller.
-    Out,
-    /// Both ways.
-    InOut,
-}
+use crate::parse::program::variable::Variable;
+use crate::parse::program::{codes, condition::Matches};
+use crate::parse::{Parsed, program::Mode};
 
 /// A compiled program.
 #[derive(Debug)]

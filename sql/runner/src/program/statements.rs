@@ -4,18 +4,22 @@ use twofold_expr::error::{SqlError, codes as common};
 use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
 
 use super::{
-    Action, Row, autocommit_forbidden, codes, commit_forbidden, compile::Compiler, condition::Matches,
-    dynamic_sql_forbidden, result_forbidden,
+    Action, autocommit_forbidden, commit_forbidden, compile::Compiler, dynamic_sql_forbidden,
+    result_forbidden,
 };
 use crate::{
+    account::Identity,
     parse::{
         Parsed, Parser, Scanner, Syntax, VariableName,
         audit::Audited,
         named, parse_in,
-        program::{ConditionName, ProgramSyntax, Purpose, body::Text, parse_value},
+        program::{
+            ConditionName, ProgramSyntax, Purpose, body::Text, codes, condition::Matches, parse_value,
+            variable::Row,
+        },
         syntax_error, text,
     },
-    session::{Identity, Session},
+    session::Session,
 };
 
 /// The first words of statements that no program can contain, and their names in the error.

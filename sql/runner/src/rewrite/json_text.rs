@@ -5,9 +5,8 @@
 //! them, because only then is `1.50` known to be a DOUBLE and not a DECIMAL.
 
 use twofold_expr::{
-    expression::{Function, json::normal_input, tree::Expr},
+    expression::{Function, json::stored_input, tree::Expr},
     types::SqlType,
-    value::Datum,
 };
 use twofold_proto::schema::Schema;
 
@@ -43,15 +42,7 @@ pub fn column_of(expr: &Expr) -> Option<&Expr> {
 /// A value of another type than JSON, as it is stored in a JSON column. An invalid one is left for the column to refuse.
 pub fn input(expr: Expr) -> Expr {
     match expr {
-        Expr::Constant(value, sql_type) => Expr::Constant(input_value(value), sql_type),
+        Expr::Constant(value, sql_type) => Expr::Constant(stored_input(value), sql_type),
         _ => converted(expr, false),
-    }
-}
-
-/// Like [`input`], for a value.
-pub fn input_value(value: Datum) -> Datum {
-    match &value {
-        Datum::Text(text) | Datum::Json(text, _) => normal_input(text).map_or(value, Datum::Text),
-        _ => value,
     }
 }

@@ -30,9 +30,8 @@ use super::{
 };
 use crate::{
     bind::{TableAlteration, WriterZones, keeps_meaning, table_text::TableText},
-    parse::logical_partitions::LogicalPartitions,
+    parse::{GTID_VARIABLES, logical_partitions::LogicalPartitions},
     privilege::Privilege,
-    session::GTID_VARIABLES,
 };
 
 /// How long the description of a rebuild is kept, in milliseconds.

@@ -26,11 +26,10 @@ use twofold_proto::{
 
 use super::{Counts, Name, Quota, Sizes, accounts::user::User, counters::CounterKey};
 use crate::{
-    account::Account,
+    account::{Account, Identity},
     auto_increment::IdCache,
     exec::{IndexScan, Pending, Replies, TempFile},
     plan::statistics::TableStatistics,
-    session::Identity,
     system::lock_waits::Clients,
 };
 

@@ -61,7 +61,7 @@ impl Runner {
         };
         self.count(own);
         self.count(command);
-        if name.chars().count() > crate::bind::NAME_MAX {
+        if name.chars().count() > crate::name::NAME_MAX {
             return Err(SqlError::new(
                 codes::NAME_TOO_LONG,
                 format!("Identifier name '{name:.100}' is too long"),

@@ -10,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::{Audited, Counter, Counts, Digest, Guard, accounts::user::User};
-use crate::session::Identity;
+use crate::account::Identity;
 
 /// A session's connection, as the process list, KILL and the statement statistics know it.
 pub trait Presence {

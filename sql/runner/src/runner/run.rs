@@ -40,14 +40,15 @@ use super::{
     user_locks::UserLocks,
 };
 use crate::{
-    account::AccountStatement,
+    account::{AccountStatement, Identity},
     bind::{
         PlaceholderTypes,
         tree::{Delivery, Given, Select, Setting, Show, Statement},
     },
     exec::{Pending, statement::Compiled},
+    name::OWN_DATABASE,
     parse::Parsed,
-    session::{Identity, OWN_DATABASE, Session},
+    session::Session,
     wire::{compression::Algorithm, result::Done, status},
 };
 

@@ -21,8 +21,9 @@ use super::{
     thread::Plan,
 };
 use crate::{
-    bind::{Binder, ImplicitCommit, TableName, Transaction, purge_in_progress, tree::Statement},
+    bind::{Binder, ImplicitCommit, Transaction, purge_in_progress, tree::Statement},
     exec::{Pending, statement::Compiled},
+    name::TableName,
     parse::{
         Parsed, Scanner,
         ast::Isolation,

@@ -31,7 +31,8 @@ use super::{
     },
 };
 use crate::{
-    bind::{Define, TableLock, TableName, tree::Statement},
+    bind::{Define, TableLock, tree::Statement},
+    name::TableName,
     session::SYSTEM_DATABASE,
 };
 

@@ -8,8 +8,8 @@ use crate::{
         DATABASE, View, layout,
         performance::{self, Performance},
     },
-    name::TableName,
-    session::{OWN_DATABASE, SYSTEM_DATABASE},
+    name::{OWN_DATABASE, TableName},
+    session::SYSTEM_DATABASE,
 };
 
 /// A table whose rows the API node computes.

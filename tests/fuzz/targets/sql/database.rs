@@ -16,13 +16,14 @@ use twofold_expr::{
 };
 use twofold_proto::{schema::Schema, sql_view::SqlView};
 use twofold_sql::{
+    account::Identity,
     bind::{
         tree::{Setting, Statement},
         *,
     },
     exec::{Execution, Halt, Pending, ResultWriter, statement::execute},
     parse::{Parsed, parse, template::Template, template_cache::TemplateCache, text},
-    session::{Identity, PACKET_MAX, Session},
+    session::{PACKET_MAX, Session},
     wire::{
         packet::Packets,
         result::{self, ResultColumn},

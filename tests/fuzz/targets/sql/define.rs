@@ -8,9 +8,9 @@ use twofold_proto::{
     schema::Schema,
 };
 use twofold_sql::{
-    bind::{Define, ProgramDefinition, TableName, constraint::Scope, create_statement, settle_default},
+    bind::{Define, ProgramDefinition, constraint::Scope, create_statement, settle_default},
     information::column_rows,
-    parse::text::quoted,
+    name::{TableName, quoted},
     program::Program,
     session::Session,
 };

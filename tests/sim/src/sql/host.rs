@@ -33,7 +33,7 @@ use twofold_proto::{
     time::{ClusterTime, Duration, Time},
 };
 use twofold_sql::{
-    account::Account,
+    account::{Account, Identity},
     auto_increment::IdCache,
     exec::{IndexScan, Pending, Replies, TempFile},
     plan::statistics::TableStatistics,
@@ -41,7 +41,6 @@ use twofold_sql::{
         Accounts, Admission, Cluster, Guard, Name, Node, NodeStatus, Quota, Scheduler, Severity, Sizes,
         Ticket, accounts::user::User, counters::CounterKey,
     },
-    session::Identity,
 };
 
 use super::{

@@ -13,8 +13,8 @@ use twofold_proto::{
     time::Duration,
 };
 use twofold_sql::{
+    name::OWN_DATABASE,
     runner::{self, Cluster, Runner, Scheduler, Stop},
-    session::OWN_DATABASE,
 };
 
 use super::{Flaw, Outcome, Work, host::Port, node::Connection};

@@ -16,7 +16,7 @@ use twofold_redis::{
 };
 use twofold_runtime::clock::random_seed;
 use twofold_sql::{
-    bind::TableName,
+    name::TableName,
     system::{System, table_usage},
 };
 

@@ -15,8 +15,8 @@ use twofold_proto::{
 };
 use twofold_runtime::clock::Clock;
 use twofold_sql::{
+    account::Identity,
     runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
-    session::Identity,
 };
 
 use crate::{

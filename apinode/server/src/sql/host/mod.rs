@@ -22,7 +22,7 @@ use twofold_proto::{
 };
 use twofold_runtime::clock::Clock;
 use twofold_sql::{
-    account::Account,
+    account::{Account, Identity},
     auto_increment::IdCache,
     exec::{Pending, TempFile},
     plan::statistics::TableStatistics,
@@ -30,7 +30,6 @@ use twofold_sql::{
         self, Accounts, Guard, Node, NodeStatus, Quota, Scheduler, Severity, Sizes, accounts::user::User,
         counters::CounterKey,
     },
-    session::Identity,
     system::lock_waits::Clients,
 };
 

@@ -11,8 +11,8 @@ use twofold_binlog::{
 };
 use twofold_proto::placement::KeyHash;
 use twofold_sql::{
-    bind::{TableName, create_statement},
-    parse::text::quoted,
+    bind::create_statement,
+    name::{TableName, quoted},
 };
 use twofold_stream::host;
 

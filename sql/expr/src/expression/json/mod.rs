@@ -201,3 +201,11 @@ fn put_number(value: &Datum, key: &mut Vec<u8>) {
         exponent.to_be_bytes().into_iter().chain(significant.trim_end_matches('0').bytes()).chain([0]);
     key.extend(magnitude.map(|byte| byte ^ mask));
 }
+
+/// A value of another type than JSON, as it is stored in a JSON column. An invalid one is left for the column to refuse.
+pub fn stored_input(value: Datum) -> Datum {
+    match &value {
+        Datum::Text(text) | Datum::Json(text, _) => normal_input(text).map_or(value, Datum::Text),
+        _ => value,
+    }
+}

@@ -3,7 +3,8 @@
 use twofold_expr::error::{SqlError, codes};
 
 use crate::{
-    bind::{Binder, TableName},
+    bind::Binder,
+    name::TableName,
     parse::{
         Parsed, Syntax,
         alter::{Alter, Clause},

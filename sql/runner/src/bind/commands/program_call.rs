@@ -21,10 +21,13 @@ use crate::{
     },
     parse::{
         VariableName, ast,
-        program::{ConditionName, ProgramName, ProgramSyntax, Purpose},
+        program::{
+            ConditionName, Mode, ProgramName, ProgramSyntax, Purpose, codes, condition::Matches,
+            variable::Variable,
+        },
     },
     privilege::Privilege,
-    program::{self, Mode, Program, codes, condition::Matches},
+    program::{self, Program},
     session::Duty,
 };
 
@@ -247,13 +250,12 @@ impl<'a> Binder<'a> {
         }
         let arguments = self.settings_statement(|names| {
             let inputs = pairs().filter(|(_, ((mode, _), _))| *mode != Mode::Out);
-            let input =
-                |(position, ((_, parameter), argument)): (usize, (&(Mode, Arc<program::Variable>), _))| {
-                    Ok(Setting::Local(
-                        position,
-                        self.assigned(self.expr(argument, names)?, parameter.sql_type, names),
-                    ))
-                };
+            let input = |(position, ((_, parameter), argument)): (usize, (&(Mode, Arc<Variable>), _))| {
+                Ok(Setting::Local(
+                    position,
+                    self.assigned(self.expr(argument, names)?, parameter.sql_type, names),
+                ))
+            };
             inputs.map(input).collect()
         })?;
         self.check_user_locks(&arguments)?;

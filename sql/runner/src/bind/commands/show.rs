@@ -7,11 +7,12 @@ use twofold_proto::{catalog::TableDef, schema::Table, stored_program::ProgramKin
 
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::Names,
         tree::{From, Made, Rows, Source, What},
     },
     information::{self, View},
+    name::TableName,
     parse::{
         ast,
         show::{Listing, Subject},

@@ -29,7 +29,8 @@ use super::{
     rename::table_exists,
 };
 use crate::{
-    bind::{Binder, Define, TableName, refuse},
+    bind::{Binder, Define, refuse},
+    name::TableName,
     parse::{
         alter::{Algorithm, Alter, Clause, Lock},
         ast,

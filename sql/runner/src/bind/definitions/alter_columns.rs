@@ -15,11 +15,12 @@ use twofold_proto::{
     value::Value,
 };
 
-use super::{alter_keys::DraftKeys, column_def::Columns, define::check_name, index::cannot_drop};
+use super::{alter_keys::DraftKeys, column_def::Columns, index::cannot_drop};
 use crate::{
     bind::{
         Binder, expressions::names::same_name, queries::select::check_width, table::rows, tree::BoundTable,
     },
+    name::check_name,
     parse::{
         alter::{Clause, Position},
         ast,

@@ -16,7 +16,8 @@ use super::{
     index::cannot_drop,
 };
 use crate::{
-    bind::{Binder, PRIMARY, TableAlteration, TableName, expressions::names::same_name},
+    bind::{Binder, PRIMARY, TableAlteration, expressions::names::same_name},
+    name::TableName,
     parse::alter::{Clause, ConstraintKind},
 };
 

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use super::alter::TableAlteration;
-use crate::bind::TableName;
+use crate::name::TableName;
 
 /// A bound ALTER TABLE, with the new definition in its stored form.
 #[derive(Clone, PartialEq, Debug)]

@@ -8,12 +8,14 @@ use twofold_expr::{
 };
 
 use super::view_text::ViewText;
-use crate::parse::{
-    ast::{self, Expr as Ast, Fallback, Literal, MatchMode, Prefix, Side, string_literal},
-    in_list::unpacked,
-    parse_expression,
-    text::quoted,
-    type_name::TypeName,
+use crate::{
+    name::quoted,
+    parse::{
+        ast::{self, Expr as Ast, Fallback, Literal, MatchMode, Prefix, Side, string_literal},
+        in_list::unpacked,
+        parse_expression,
+        type_name::TypeName,
+    },
 };
 
 /// Functions that depend on the time, the session or chance, with the names that MySQL reports.

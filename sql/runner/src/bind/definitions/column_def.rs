@@ -18,13 +18,10 @@ use twofold_proto::{
     value::Value,
 };
 
-use super::{
-    charset::CharsetClauses,
-    define::{check_name, find_column},
-    key::Key,
-};
+use super::{charset::CharsetClauses, define::find_column, key::Key};
 use crate::{
     bind::{Binder, expressions::names::Names},
+    name::check_name,
     parse::{
         ast::{self, Attribute, ColumnDefault},
         parse_expression,
@@ -90,7 +87,7 @@ impl Binder<'_> {
         let presumed = is_current.then(|| collation::charset(self.session.database_collation).default);
         let contracts = self.session.collation_in(Some(database), Collation::AiCi) != Collation::AiCi;
         Columns {
-            is_native: database == crate::session::OWN_DATABASE,
+            is_native: database == crate::name::OWN_DATABASE,
             presumed,
             contracts,
             ..Columns::default()

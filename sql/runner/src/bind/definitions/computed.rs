@@ -19,12 +19,13 @@ use twofold_proto::{catalog::TableDef, schema::Schema, stored_program::TriggerEv
 use super::zoned::in_zone;
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::Names,
         syntax_error,
         table::rows,
         tree::{BoundTable, Conflict, From, Insert, NewRows, Rows, Statement},
     },
+    name::TableName,
     parse::{Scanner, ast, parse_expression},
     rewrite::{json_text::with_normal_columns, local_time::localized},
     session::Duty,

@@ -20,18 +20,18 @@ use twofold_proto::{
 
 use super::{
     check_text,
-    define::check_name,
     key::{checked_prefix, index_name, positions as key_positions},
 };
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::{Names, same_name},
         queries::from::From,
         refuse,
         tree::BoundTable,
     },
-    parse::{ast, parse_expression, text::quoted},
+    name::{TableName, check_name, quoted},
+    parse::{ast, parse_expression},
     rewrite::conditions::fold,
     session::Session,
 };

@@ -8,11 +8,12 @@ use twofold_proto::{catalog::ColumnDef, schema::Schema};
 use super::alter_method::geometry;
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::Names,
         table::rows,
         tree::{BoundTable, From},
     },
+    name::TableName,
     rewrite::{json_text::normalized, local_time::localized},
 };
 

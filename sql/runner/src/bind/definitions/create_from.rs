@@ -20,10 +20,11 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, Define, NAME_MAX, PRIMARY, TableName,
+        Binder, Define, PRIMARY,
         expressions::{float_scale::is_float, names::same_name},
         tree::Select,
     },
+    name::{NAME_MAX, TableName},
     parse::{ast, create_as::CreateAs},
     privilege::{Privilege, Privileges},
     wire::result::ResultColumn,
@@ -56,7 +57,7 @@ pub struct Fill {
     /// The default database of the query.
     pub database: Option<String>,
     /// The variables that the query can see in a stored program.
-    pub locals: Option<crate::program::Locals>,
+    pub locals: Option<crate::parse::program::variable::Locals>,
 }
 
 /// The type of a column that stores the values of an expression.

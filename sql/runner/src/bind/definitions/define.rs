@@ -1,7 +1,10 @@
 //! Databases and tables: CREATE, DROP.
 
 use super::retention::Retention;
-use crate::parse::{ast, expiry::Expiry, logical_partitions::PartitionChange};
+use crate::{
+    name::{NAME_MAX, OWN_DATABASE, TableName, check_name},
+    parse::{ast, expiry::Expiry, logical_partitions::PartitionChange},
+};
 use twofold_expr::{
     collation,
     declared::Declared,
@@ -10,7 +13,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{ColumnDef, Purpose, TableComment, TableDef},
+    catalog::{ColumnDef, TableComment, TableDef},
     collation::Collation,
     disk_table::Storage,
     eviction::EVICT_LRU,
@@ -27,10 +30,9 @@ use super::{
     key::{check_auto_increment, keyed_table, positions},
 };
 use crate::{
-    bind::{Alteration, Binder, HiddenCreation, NAME_MAX, TableName, refuse},
+    bind::{Alteration, Binder, HiddenCreation, refuse},
     parse::partition::Partitioning,
     privilege::{Privilege, Privileges},
-    session::OWN_DATABASE,
 };
 
 /// A change of the catalog.
@@ -406,15 +408,6 @@ pub(super) fn check_first_id(columns: &[ColumnDef], first: u64) -> Result<u64, S
     refuse([(beyond, "an AUTO_INCREMENT value beyond the range of its column")]).map(|()| first)
 }
 
-pub(in crate::bind) fn check_name(name: &str) -> Result<(), SqlError> {
-    match name.chars().count() {
-        1..=NAME_MAX => Ok(()),
-        _ => {
-            Err(SqlError::new(codes::NAME_TOO_LONG, format!("Identifier name '{name}' is empty or too long")))
-        }
-    }
-}
-
 /// Applies the option COMMENT.
 pub(super) fn set_comment(table: &mut TableDef, comment: String) -> Result<(), SqlError> {
     match is_fully_replicated(&comment)? {
@@ -435,17 +428,5 @@ fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
             Err(SqlError::not_supported(format_args!("table COMMENT '{comment}'")))
         }
         _ => Ok(false),
-    }
-}
-
-impl TableName {
-    /// Checks that a statement may give a table this name.
-    pub(in crate::bind) fn check_new(&self) -> Result<(), SqlError> {
-        check_name(&self.table)?;
-        if Purpose::of(&self.catalog()).is_hidden() {
-            let text = format!("Incorrect table name '{}'", self.table);
-            return Err(SqlError::new(codes::WRONG_TABLE_NAME, text));
-        }
-        Ok(())
     }
 }

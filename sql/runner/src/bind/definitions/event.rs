@@ -11,10 +11,7 @@ use twofold_expr::{
 };
 use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram};
 
-use super::{
-    define::check_name,
-    program_statement::{ProgramDefinition, apply, defining},
-};
+use super::program_statement::{ProgramDefinition, apply, defining};
 use crate::{
     account::Who,
     bind::{
@@ -22,6 +19,7 @@ use crate::{
         tree::{Show, Statement},
     },
     event::{self, Event, Period, SECOND, Schedule, legacy::procedure_name},
+    name::check_name,
     parse::{
         event::{EventDefinition, When},
         program::{Characteristics, ProgramName},

@@ -29,11 +29,12 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::{names::Names, null_safe::with_plain_equalities},
         queries::select::check_width,
         tree::{BoundTable, From, Item, Source},
     },
+    name::TableName,
     parse::{ast, parse_expression},
     rewrite::{
         conditions::{contains, map_operands},

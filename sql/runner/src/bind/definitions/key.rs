@@ -14,12 +14,12 @@ use twofold_proto::{
 };
 
 use super::{
-    define::{PRIMARY, check_name, find_column},
+    define::{PRIMARY, find_column},
     expression_index::{DEFAULT_NAME, declared_text},
     index::duplicate_name,
     search_index::checked_prefixes,
 };
-use crate::{bind::refuse, parse::ast};
+use crate::{bind::refuse, name::check_name, parse::ast};
 
 /// The name of the generated key of a table without a primary key.
 pub const ROW_ID: &str = "twofold_row_id";

@@ -19,10 +19,11 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::same_name,
         writes::partition_rows::{condition_of, partitions_of, unknown_partition},
     },
+    name::TableName,
     parse::{
         ast,
         logical_partitions::{

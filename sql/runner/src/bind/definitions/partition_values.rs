@@ -13,10 +13,10 @@ use twofold_proto::catalog::{ColumnDef, TableDef};
 
 use crate::{
     bind::{Binder, expressions::names::same_name},
+    name::quoted,
     parse::{
         logical_partitions::{LogicalPartitions, MAXVALUE, Partition},
         parse_expression,
-        text::quoted,
     },
     session::Session,
 };

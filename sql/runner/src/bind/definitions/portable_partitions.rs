@@ -7,11 +7,13 @@ use twofold_expr::types::SqlType;
 use twofold_proto::catalog::TableDef;
 
 use super::define::find_column;
-use crate::parse::{
-    ast::{Expr as Ast, Literal, Prefix},
-    logical_partitions::{LogicalPartitions, Partition, Scheme},
-    parse_expression,
-    text::quoted,
+use crate::{
+    name::quoted,
+    parse::{
+        ast::{Expr as Ast, Literal, Prefix},
+        logical_partitions::{LogicalPartitions, Partition, Scheme},
+        parse_expression,
+    },
 };
 
 const KEYS_MAX: usize = 16;

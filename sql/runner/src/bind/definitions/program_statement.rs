@@ -9,18 +9,18 @@ use twofold_proto::{
     stored_program::{Activation, PROGRAM_BYTES_MAX, ProgramKey, ProgramKind, StoredProgram},
 };
 
-use super::define::check_name;
 use crate::{
     account::Who,
     bind::{
-        Binder, Define, TableName,
+        Binder, Define,
         tree::{Show, Statement},
         wrong_object,
     },
     information::programs::{create_row, is_definer, is_visible},
-    parse::program::{Characteristics, Definition, ProgramName, TriggerClauses},
+    name::{TableName, check_name},
+    parse::program::{Characteristics, Definition, ProgramName, TriggerClauses, codes},
     privilege::{Privilege, privilege_needed},
-    program::{self, codes},
+    program,
 };
 
 /// A change of the stored programs.

@@ -9,7 +9,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Binder, Define, TableName},
+    bind::{Binder, Define},
+    name::TableName,
     parse::ast,
     privilege::Privilege,
 };

@@ -12,7 +12,8 @@ use twofold_proto::{catalog::TableDef, schema::Schema};
 
 use super::{define::find_column, partition_values::key_column};
 use crate::{
-    bind::{Binder, TableName, expressions::names::Names, tree::BoundTable},
+    bind::{Binder, expressions::names::Names, tree::BoundTable},
+    name::TableName,
     parse::{
         expiry::Expiry,
         logical_partitions::{LogicalPartitions, PartitionChange},

@@ -8,7 +8,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Binder, TableAlteration, TableName, refuse},
+    bind::{Binder, TableAlteration, refuse},
+    name::TableName,
     parse::{alter::Clause, ast},
 };
 

@@ -23,7 +23,8 @@ use super::{
 };
 use crate::{
     information::ENGINE,
-    parse::text::{DURABILITY_COMMENT, GLOBAL_INDEX, TTL_COMMENT, quoted},
+    name::quoted,
+    parse::text::{DURABILITY_COMMENT, GLOBAL_INDEX, TTL_COMMENT},
 };
 
 /// The parts of a table's definition, in the order in which they are printed.

@@ -18,10 +18,11 @@ use super::{
 use crate::{
     account::Grants,
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::names::{Names, same_name},
         tree::{Made, Source},
     },
+    name::TableName,
     parse::{
         Parsed, ast,
         view::{CheckOption, parse_query},

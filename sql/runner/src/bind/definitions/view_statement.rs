@@ -3,20 +3,18 @@
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
 
-use super::{define::check_name, view_text::Style};
+use super::view_text::Style;
 use crate::{
     account::{Account, Who},
     bind::{
-        Binder, Define, NAME_MAX, TableName,
+        Binder, Define,
         expressions::names::same_name,
         queries::view::definer,
         tree::{Show, Statement},
     },
     information::views::create_statement,
-    parse::{
-        text::quoted,
-        view::{CheckOption, ViewDefinition, ViewMode},
-    },
+    name::{NAME_MAX, TableName, check_name, quoted},
+    parse::view::{CheckOption, ViewDefinition, ViewMode},
     privilege::{Privilege, Privileges},
 };
 

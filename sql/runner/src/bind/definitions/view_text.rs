@@ -8,11 +8,11 @@ use super::{
     view_statement::column_name,
 };
 use crate::{
-    bind::{PRIMARY, TableName, queries::json_table},
+    bind::{PRIMARY, queries::json_table},
+    name::{TableName, quoted},
     parse::{
         Parsed, Syntax,
         ast::{self, Body, Bound, Expr as Ast, JoinCondition, JoinKind, Literal, Prefix, SetOperation},
-        text::quoted,
         type_name::TypeName,
     },
 };

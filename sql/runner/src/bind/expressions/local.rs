@@ -10,10 +10,15 @@ use twofold_proto::{catalog::ColumnDef, collation::Collation};
 
 use super::{names::Names, variable::variable_collation};
 use crate::{
+    account::Identity,
     bind::{Binder, definitions::column_def::Columns, syntax_error, tree::Setting},
-    parse::{Syntax, VariableName, ast, parse_in, text},
-    program::{CLOCK_SLOT, Locals, Program, Variable},
-    session::{Identity, Session},
+    parse::{
+        Syntax, VariableName, ast, parse_in,
+        program::variable::{CLOCK_SLOT, Locals, Variable},
+        text,
+    },
+    program::Program,
+    session::Session,
 };
 
 /// The column that a variable with this name and declared type behaves like.
@@ -24,7 +29,7 @@ pub(crate) fn variable_column(
 ) -> Result<ColumnDef, SqlError> {
     let data_type = text::split_in(data_type, program.environment.sql_mode)?.concat();
     let parsed = parse_in(
-        &format!("CREATE TABLE t ({} {data_type})", text::quoted(name)),
+        &format!("CREATE TABLE t ({} {data_type})", crate::name::quoted(name)),
         program.environment.sql_mode,
     )?;
     let mut columns =
@@ -36,29 +41,6 @@ pub(crate) fn variable_column(
             .define_column(definition, &mut columns)?;
     }
     columns.list.pop().ok_or_else(|| syntax_error(format_args!("Expected: a data type, found: {data_type}")))
-}
-
-impl Variable {
-    /// The type that expressions give its values. An ENUM gets its numbers from [`Expr::member_number`].
-    pub(crate) fn value_type(&self) -> SqlType {
-        match self.sql_type {
-            SqlType::Enum(length) => SqlType::Varchar(length),
-            other => other,
-        }
-    }
-
-    /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
-    pub(in crate::bind) fn typed(&self, value: Expr) -> Expr {
-        let value = value.with_declaration(self.value_type(), &self.def.declared_type);
-        let collated = value.collated_by(Some(self.def.collation));
-        let shown = match self.value_type() {
-            SqlType::DateTime(digits) if matches!(SqlType::of(&self.def), SqlType::Timestamp(_)) => {
-                SqlType::Timestamp(digits)
-            }
-            other => other,
-        };
-        Expr::Convert(Box::new(collated), Conversion::Declare(shown))
-    }
 }
 
 /// The slot of the variable that an expression of [`Variable::typed`] reads.

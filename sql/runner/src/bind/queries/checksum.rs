@@ -8,7 +8,8 @@ use twofold_expr::{
 
 use crate::{
     bind::{Binder, tree::Statement},
-    parse::{ast, parse, text::quoted},
+    name::quoted,
+    parse::{ast, parse},
 };
 
 impl Binder<'_> {

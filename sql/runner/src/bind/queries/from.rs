@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         expressions::{
             names::{Names, column_of},
             subquery::Frame,
@@ -27,6 +27,7 @@ use crate::{
         writes::partition_rows::selection_of,
     },
     information::DATABASE,
+    name::TableName,
     parse::ast::{self, JoinKind, SetOperation},
     privilege::Privilege,
     redis::RedisSource,

@@ -21,10 +21,8 @@ use crate::{
         syntax_error,
         tree::{Made, What},
     },
-    parse::{
-        ast::{self, Fallback, Literal},
-        text::quoted,
-    },
+    name::quoted,
+    parse::ast::{self, Fallback, Literal},
 };
 
 impl Binder<'_> {

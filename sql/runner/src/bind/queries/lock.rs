@@ -4,9 +4,10 @@ use twofold_expr::error::{SqlError, codes};
 
 use crate::{
     bind::{
-        Binder, Lock, TableName, Transaction,
+        Binder, Lock, Transaction,
         tree::{BoundTable, Given, Made, Rows, Select, Source, What},
     },
+    name::TableName,
     parse::{ast, flush::Flush},
     privilege::Privilege,
 };

@@ -6,11 +6,12 @@ use twofold_redis::layout::{DATABASES, check_tables, heads_name, pages_name};
 
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         queries::from::Rows,
         refuse,
         tree::{BoundTable, Made, What},
     },
+    name::TableName,
     privilege::{Privilege, Privileges},
     redis::{DATABASE, Database, PREFIX, RedisSource, Relation, WITH_EXPIRY},
     row_expiry,

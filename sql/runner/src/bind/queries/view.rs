@@ -24,7 +24,7 @@ use twofold_proto::{
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
     bind::{
-        Binder, TableName,
+        Binder,
         definitions::{
             create_from::{bare_copy, within_decimal_limits},
             view_definition::Meanings,
@@ -32,9 +32,9 @@ use crate::{
         expressions::names::Names,
         tree::{From, Made, Output, Source, What},
     },
+    name::{TableName, quoted},
     parse::{
         Parsed, Syntax, ast,
-        text::quoted,
         view::{Edits, parse_query, rewrite},
     },
     privilege::Privilege,

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use twofold_expr::{declared::Declared, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
 use twofold_proto::schema::Schema;
 
-use super::{TableName, Triggers};
-use crate::rewrite::{json_text::normalized, local_time::localized};
+use super::Triggers;
+use crate::{
+    name::TableName,
+    rewrite::{json_text::normalized, local_time::localized},
+};
 
 /// A table that a statement uses.
 #[derive(Clone, PartialEq, Debug)]

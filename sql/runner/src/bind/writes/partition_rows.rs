@@ -15,12 +15,13 @@ use twofold_proto::{
 
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         definitions::partition_values::for_conditions,
         expressions::names::same_name,
         extras::{PartitionCheck, PartitionRule},
         tree::{BoundTable, Rows, Source},
     },
+    name::TableName,
     parse::{Syntax, ast, logical_partitions::LogicalPartitions, parse, view::parse_query},
     session::{Duty, Session},
 };

@@ -17,7 +17,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Binder, TableName, table::rows, tree::BoundTable},
+    bind::{Binder, table::rows, tree::BoundTable},
+    name::TableName,
     parse::parse,
     session::Session,
 };

@@ -4,9 +4,10 @@ use twofold_expr::{error::SqlError, expression::tree::Expr};
 
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         tree::{Given, Item, Made, Rows, Select, What},
     },
+    name::TableName,
     parse::view::CheckOption,
 };
 

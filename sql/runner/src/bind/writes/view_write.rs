@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         access::row_expressions,
         expressions::{
             names::{Names, same_name},
@@ -32,6 +32,7 @@ use crate::{
             What,
         },
     },
+    name::TableName,
     parse::ast,
     privilege::{Privilege, Privileges},
 };

@@ -11,13 +11,14 @@ use twofold_expr::{
 use super::{modify::not_updatable, partition_rows::selection_of, upsert::name_new_row};
 use crate::{
     bind::{
-        Binder, TableName,
+        Binder,
         access::row_expressions,
         expressions::{names::Names, subquery::Frame},
         refuse, syntax_error,
         table::rows,
         tree::{Apply, BoundTable, From, Given, Order, Select, Statement},
     },
+    name::TableName,
     parse::{ast, rows::PlainRows},
     privilege::{Privilege, Privileges},
     row_expiry,

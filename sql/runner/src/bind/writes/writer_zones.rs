@@ -11,9 +11,11 @@ use twofold_expr::{
 use twofold_proto::{schema::Schema, value::ValueRef};
 
 use crate::{
-    bind::{Binder, TableName, table::rows, tree::BoundTable},
+    account::Identity,
+    bind::{Binder, table::rows, tree::BoundTable},
+    name::TableName,
     parse::parse,
-    session::{Identity, Session},
+    session::Session,
 };
 
 /// The offsets that time zones have, in quarters of an hour.

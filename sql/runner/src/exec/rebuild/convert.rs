@@ -10,7 +10,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::{
         Context,
-        json::normal_input,
+        json::{normal_input, stored_input},
         store::{implicit_value, position, stored_value},
     },
     types::SqlType,
@@ -18,7 +18,7 @@ use twofold_expr::{
 };
 use twofold_proto::{catalog::ColumnDef, collation::Repertoire, value::Value};
 
-use crate::{bind::tree::BoundTable, rewrite::json_text};
+use crate::bind::tree::BoundTable;
 
 /// A column before or after the change.
 #[derive(Clone, Copy)]
@@ -196,9 +196,7 @@ impl Change<'_> {
         let is_same_set = self.from.column.collation == self.to.column.collation;
         // MySQL shortens a string within its type as "truncated", where all other conversions say "too long".
         let (datum, is_cut) = match (datum, from, to) {
-            (datum, _, SqlType::Json) if self.normalizes_json && from != to => {
-                (json_text::input_value(datum), false)
-            }
+            (datum, _, SqlType::Json) if self.normalizes_json && from != to => (stored_input(datum), false),
             (Datum::Text(text), ..) if is_latin1 && to.is_binary() => {
                 (Datum::Binary(Charset::Latin1.encode(&text).into_owned()), false)
             }

@@ -2,8 +2,9 @@
 
 use twofold_expr::error::{SqlError, codes as common};
 
-use crate::{
-    parse::{Parser, Scanner, lexer::Kind},
+use crate::parse::{
+    Parser, Scanner,
+    lexer::Kind,
     program::{codes, condition::Matches},
 };
 

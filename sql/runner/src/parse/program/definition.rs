@@ -7,7 +7,6 @@ use super::{ProgramName, ProgramSyntax, body::Text};
 use crate::{
     account::Who,
     parse::{Parsed, Parser, Scanner, Syntax, quoting::Quoting, scanner::string, text},
-    program::Mode,
 };
 
 /// The characteristics of a routine. Omitted ones are `None`.
@@ -213,4 +212,15 @@ pub(in crate::parse) fn cut(
         scanner.advance();
     }
     Some(scanner.passed)
+}
+
+/// The direction in which a parameter passes a value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// To the routine.
+    In,
+    /// To its caller.
+    Out,
+    /// Both ways.
+    InOut,
 }

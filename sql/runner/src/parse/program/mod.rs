@@ -1,7 +1,10 @@
 //! Statements about stored programs, and the statements that exist for their sake: CALL, SIGNAL and GET DIAGNOSTICS.
 
 pub(crate) mod body;
+pub mod codes;
+pub mod condition;
 mod definition;
+pub mod variable;
 
 use twofold_expr::{error::SqlError, sql_mode::SqlMode, types::SqlType};
 use twofold_proto::stored_program::ProgramKind;
@@ -9,13 +12,10 @@ use twofold_proto::stored_program::ProgramKind;
 pub(super) use self::definition::{cut, definition};
 pub use self::{
     body::ConditionName,
-    definition::{Characteristics, Definition, TriggerClauses},
+    definition::{Characteristics, Definition, Mode, TriggerClauses},
 };
 use super::{Parse, Parsed, Parser, Scanner, Syntax, VariableName, ast, quoting::Quoting, syntax_error};
-use crate::program::{
-    codes,
-    condition::{CONDITION_ITEMS, Matches},
-};
+use crate::parse::program::condition::{CONDITION_ITEMS, Matches};
 
 /// The name of a program or of a trigger's table.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -13,13 +13,13 @@ use super::{
     users::check_manageable,
 };
 use crate::{
-    account::{Account, AccountClauses, Grants, LOCALHOST, Privilege as Clause, ROOT},
-    bind::TableName,
+    account::{Account, AccountClauses, Grants, Identity, LOCALHOST, Privilege as Clause, ROOT},
     information,
+    name::TableName,
     privilege::{ColumnObject, Level, Object, Privilege, Privileges, privilege_needed},
     program,
     runner::{Stop, run::Runner},
-    session::{Identity, SYSTEM_DATABASE},
+    session::SYSTEM_DATABASE,
     system::table::SystemTable,
 };
 

@@ -13,12 +13,11 @@ use super::{
     users::{cannot, check_manageable},
 };
 use crate::{
-    account::{Account, AccountClauses, LOCALHOST, ROOT, Who},
+    account::{Account, AccountClauses, Identity, LOCALHOST, ROOT, Who},
     information::{View, privileges},
     privilege::{Privilege, privilege_needed},
     role::{RoleChoice, RoleGraph, RoleStatement, Roles, quoted_account},
     runner::{Stop, run::Runner},
-    session::Identity,
 };
 
 impl Runner {

@@ -12,7 +12,7 @@ use super::{
     user::{TABLE, User, table, users_of},
 };
 use crate::{
-    account::{Account, AccountClauses, AccountStatement, LOCALHOST, Options, ROOT, Who},
+    account::{Account, AccountClauses, AccountStatement, Identity, LOCALHOST, Options, ROOT, Who},
     parse::parse,
     privilege::{Privilege, privilege_needed},
     role::{RoleChoice, RoleStatement},
@@ -23,7 +23,6 @@ use crate::{
         run::{Outcome, Runner},
         show::text_columns,
     },
-    session::Identity,
 };
 
 /// All columns that there are: an earlier version may have made the table.

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     bind::{
-        AlterMethod, Alteration, ConstraintPlan, TableAlteration, TableName, check_values,
+        AlterMethod, Alteration, ConstraintPlan, TableAlteration, check_values,
         definitions::{
             index::{cannot_drop, duplicate_name},
             partition_values::check_partition_values,
@@ -32,6 +32,7 @@ use crate::{
         table_exists,
         writes::partition_rows::record_coverage,
     },
+    name::TableName,
     runner::{
         MEMCACHED_TABLE, Output, Runner, Stop,
         counters::{self, id_max},

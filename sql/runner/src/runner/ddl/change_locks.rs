@@ -7,7 +7,8 @@ use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema};
 
 use crate::{
-    bind::{AlterMethod, Define, ProgramDefinition, TableName},
+    bind::{AlterMethod, Define, ProgramDefinition},
+    name::TableName,
     runner::{run::Runner, table_locks::Gates, transaction::Open},
 };
 

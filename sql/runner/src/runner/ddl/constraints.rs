@@ -27,11 +27,8 @@ use twofold_proto::{
 
 use super::define::changed;
 use crate::{
-    bind::{
-        TableName,
-        definitions::constraint::{self, Declaration, Scope, published},
-    },
-    parse::text::quoted,
+    bind::definitions::constraint::{self, Declaration, Scope, published},
+    name::{TableName, quoted},
     runner::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease},
 };
 

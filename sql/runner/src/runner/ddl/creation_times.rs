@@ -19,8 +19,8 @@ use twofold_proto::{
 
 use super::define::changed;
 use crate::{
-    bind::TableName,
     exec::KEYS_AT_ONCE,
+    name::TableName,
     runner::{Runner, counters::returned_number},
 };
 

@@ -35,13 +35,14 @@ use twofold_proto::{
 use super::partitions::purged_tables;
 use crate::{
     bind::{
-        Define, TableName, check_values,
+        Define, check_values,
         definitions::{partition_change::PartitionWork, partition_values::check_partition_values},
         inherit_collation, purge_in_progress, settle_default, table_exists,
         writes::partition_rows::record_coverage,
     },
     exec::statement::Compiled,
     information::DATABASE as INFORMATION,
+    name::TableName,
     privilege::Privilege,
     runner::{
         Outcome, Output, Stop, counters,
@@ -316,7 +317,7 @@ impl Runner {
     /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
     pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
         let mut names = databases_of_tables(self.handle());
-        names.extend([crate::session::OWN_DATABASE.into(), INFORMATION.into()]);
+        names.extend([crate::name::OWN_DATABASE.into(), INFORMATION.into()]);
         let by_default = |name| (name, collation::DEFAULT);
         let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
         if self.handle().tables().table(DATABASES).is_ok() {

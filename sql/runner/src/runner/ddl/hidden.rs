@@ -25,7 +25,7 @@ use twofold_proto::{
 
 use super::define::changed;
 use crate::{
-    bind::TableName,
+    name::TableName,
     runner::{
         Runner, Severity, Thread, counters,
         tasks::{Sender, channel},

@@ -18,9 +18,9 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{AlterMethod, TableAlteration, TableName, definitions::partition_change::PartitionWork},
+    bind::{AlterMethod, TableAlteration, definitions::partition_change::PartitionWork},
     exec::statement::Compiled,
-    parse::text::quoted,
+    name::{TableName, quoted},
     runner::{Runner, Severity, Stop},
     session::Duty,
 };

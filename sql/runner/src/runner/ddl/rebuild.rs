@@ -22,8 +22,9 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{Binder, TableName},
+    bind::Binder,
     exec::{self, DatedSnapshot, Pending, Progress, RebuildHost, Snapshot, backend::Backend},
+    name::TableName,
     parse::parse,
     runner::{
         Severity, Stop, counters,

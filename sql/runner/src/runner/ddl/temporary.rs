@@ -14,8 +14,9 @@ use twofold_proto::{
 
 use super::hidden::HiddenTable;
 use crate::{
-    bind::{Define, Fill, HiddenCreation, TableName, table_exists},
-    parse::{parse_in, text::quoted},
+    bind::{Define, Fill, HiddenCreation, table_exists},
+    name::{TableName, quoted},
+    parse::parse_in,
     runner::{Outcome, Output, Runner, Stop},
     wire::result::Done,
 };

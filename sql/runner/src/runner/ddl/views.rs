@@ -13,15 +13,15 @@ use super::define::{changed, check_database};
 use crate::{
     account::{Account, Grants},
     bind::{
-        Binder, PlaceholderTypes, TableName, Views,
+        Binder, PlaceholderTypes, Views,
         tree::{Show, Statement},
         wrong_object,
     },
     exec::{Origin, statement::Compiled},
     information::{self, View},
-    parse::{Parsed, parse, text::quoted},
+    name::{TableName, quoted},
+    parse::{Parsed, parse, program::codes::NO_SUCH_DEFINER},
     privilege::Privilege,
-    program::codes::NO_SUCH_DEFINER,
     runner::{
         MEMCACHED_TABLE, Runner,
         programs::{Lookup, no_such_definer},

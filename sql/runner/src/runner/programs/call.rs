@@ -19,12 +19,17 @@ use super::cache::Loaded;
 use crate::{
     account::Account,
     bind::{
-        Receiver, TableName, error_in_view,
+        Receiver, error_in_view,
         tree::{Call, Statement},
     },
     exec::{Firing, backend::Backend, statement::Compiled},
+    name::TableName,
+    parse::program::{condition, variable::Row},
     privilege::{Privilege, Privileges},
-    program::{self, Machine, Row, Values, condition},
+    program::{
+        self,
+        machine::{Machine, Values},
+    },
     runner::{Outcome, Output, Runner, Stop, Writer, output::Collected},
     wire::{
         result::{Done, ResultColumn},

@@ -10,9 +10,9 @@ use twofold_expr::{
 use twofold_proto::{catalog::ColumnDef, collation::Repertoire};
 
 use crate::{
-    bind::{Binder, TableName},
-    parse::parse,
-    program::Variable,
+    bind::Binder,
+    name::TableName,
+    parse::{parse, program::variable::Variable},
     runner::{Runner, handle::Handle},
     wire::result::ResultColumn,
 };

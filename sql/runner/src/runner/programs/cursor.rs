@@ -13,7 +13,7 @@ use twofold_proto::wire::Reader;
 
 use crate::{
     exec::{Pending, TempFile},
-    program::Variable,
+    parse::program::variable::Variable,
     runner::{Writer, handle::Handle},
     wire::result::ResultColumn,
 };

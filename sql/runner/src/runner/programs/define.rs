@@ -17,10 +17,12 @@ use twofold_proto::{
 
 use super::frame::no_such_definer;
 use crate::{
-    bind::{ProgramDefinition, TableName, wrong_trigger_database},
+    bind::{ProgramDefinition, wrong_trigger_database},
     exec::backend::Backend,
     information::{View, programs},
-    program::{Program, codes},
+    name::TableName,
+    parse::program::codes,
+    program::Program,
     runner::{
         Runner,
         ddl::define::{changed, check_database, database_collation},

@@ -9,7 +9,7 @@ use twofold_expr::{
 
 use crate::{
     bind::tree::{Diagnostics, Signal},
-    program::{codes, condition},
+    parse::program::{codes, condition},
     runner::Runner,
 };
 

@@ -24,7 +24,11 @@ use crate::{
     },
     counter::Counter,
     exec::{backend::Backend, statement::Compiled},
-    program::{self, Machine, Task, Values, codes},
+    parse::program::codes,
+    program::{
+        self,
+        machine::{Machine, Task, Values},
+    },
     rewrite::conditions::contains,
     runner::{
         Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,

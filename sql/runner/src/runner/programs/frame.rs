@@ -12,16 +12,16 @@ use twofold_expr::{
 use twofold_proto::{collation::Collation, stored_program::ProgramKind};
 
 use crate::{
-    account::{Account, Grants, LOCALHOST, ROOT},
+    account::{Account, Grants, Identity, LOCALHOST, ROOT},
     bind::{
         Transaction,
         tree::{NewRows, Setting, Statement},
     },
     exec::{Entered, statement::Compiled},
     information::programs::definer,
-    program::{self, Program, codes, condition::Caught},
+    parse::program::{codes, condition::Caught},
+    program::{self, Program},
     runner::{Runner, table_locks::changed_tables, transaction::Savepoint},
-    session::Identity,
 };
 
 /// The stack that the callers of a program may have taken, in bytes. The rest of the thread's 32 MiB suffices for any one statement.

@@ -9,6 +9,7 @@ mod diagnostics;
 mod drive;
 mod frame;
 mod remote;
+mod routine;
 mod translation;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
@@ -22,9 +23,9 @@ pub(crate) use self::{
 };
 use self::{frame::Frame, remote::Resumed};
 use crate::{
-    account::{Account, Grants},
-    program::{Values, condition::Caught},
-    session::Identity,
+    account::{Account, Grants, Identity},
+    parse::program::condition::Caught,
+    program::machine::Values,
     wire::result::ResultColumn,
 };
 
@@ -42,7 +43,7 @@ pub(crate) struct Invocations {
     /// The values that the last statement has assigned to variables of its program.
     pub assigned: Values,
     /// The parameters that those values come from, if the statement was a CALL.
-    pub sources: Vec<std::sync::Arc<crate::program::Variable>>,
+    pub sources: Vec<std::sync::Arc<crate::parse::program::variable::Variable>>,
     /// The row that the last statement has selected INTO variables of its program.
     pub selected: Option<Vec<twofold_expr::value::Datum>>,
     /// The values that the last CALL has left for its placeholders, each with the placeholder's position.

@@ -24,7 +24,7 @@ use crate::{
     bind::tree::Statement,
     counter::Counter,
     exec::{Consistency, statement::Compiled},
-    program::{Machine, Values},
+    program::machine::{Machine, Values},
     runner::{
         Runner,
         delivery::no_data,

@@ -11,11 +11,11 @@ use twofold_proto::schema::Schema;
 
 use super::cache::{Binding, Loaded};
 use crate::{
-    program::{
-        Program,
-        routine::{Translator, entries},
+    program::Program,
+    runner::{
+        Runner,
+        programs::routine::{Translator, entries},
     },
-    runner::Runner,
     session::BindScope,
 };
 

@@ -11,10 +11,10 @@ use twofold_proto::{
 
 use crate::{
     account::{Account, LOCALHOST},
-    bind::{PRIMARY, TableName},
+    bind::PRIMARY,
     event::{self, Event, SECOND, Schedule},
     exec::Pending,
-    parse::text::quoted,
+    name::{TableName, quoted},
     privilege::Privilege,
     runner::{Outcome, Output, Runner, Severity, Source, Stop, Thread, Writer, ddl::define},
     wire::result::ResultColumn,

@@ -8,7 +8,7 @@ use twofold_expr::{
 use twofold_proto::schema::Schema;
 
 use crate::{
-    bind::TableName,
+    name::TableName,
     parse::expiry::Expiry,
     runner::{Outcome, Runner, Stop, ddl::partitions::qualified},
 };

@@ -14,7 +14,7 @@ use twofold_expr::value::Datum;
 use twofold_proto::{ids::TableId, replication::Role, schema::Schema, time::Time};
 
 use super::{Runner, Severity, Stop, Thread};
-use crate::bind::TableName;
+use crate::name::TableName;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The least time between two jobs on a table. It is also at least this many times as long as the last one took.

@@ -7,10 +7,10 @@ use twofold_expr::{
 };
 
 use crate::{
-    bind::{TableName, with_local_defaults},
-    information::{Catalog, View, performance::Performance, privileges, schemata_row, sizes},
-    runner::{counters, run::Runner},
-    session::OWN_DATABASE,
+    bind::with_local_defaults,
+    information::{Catalog, View, performance::Performance, privileges, schemata_row},
+    name::{OWN_DATABASE, TableName},
+    runner::{counters, run::Runner, show::size_columns as sizes},
 };
 
 impl Runner {

@@ -1,6 +1,7 @@
 //! SHOW and DESCRIBE, and the tables that describe the catalog and the cluster.
 
 mod information_schema;
+mod size_columns;
 pub(super) mod sizes;
 mod status;
 mod system;
@@ -23,11 +24,12 @@ use super::{
     run::Runner,
 };
 use crate::{
-    bind::{TableName, create_statement, tree::Show, with_local_defaults},
+    bind::{create_statement, tree::Show, with_local_defaults},
     information::{self, performance::Performance, privileges::restrict_columns},
-    parse::{quoting::Quoting, text::quoted},
+    name::{TableName, quoted},
+    parse::{GTID_VARIABLES, quoting::Quoting},
     privilege::Privilege,
-    session::{GTID_VARIABLES, SYSTEM_DATABASE, Session},
+    session::{SYSTEM_DATABASE, Session},
     system::table::SystemTable,
     wire::result::ResultColumn,
 };

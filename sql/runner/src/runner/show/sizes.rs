@@ -16,14 +16,16 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::{TableName, tree::BoundTable, writes::partition_rows::partitions_of},
+    bind::{tree::BoundTable, writes::partition_rows::partitions_of},
     exec::{backend::Backend, table_statistics},
-    information::{
-        defined_column_rows,
-        sizes::{self, TableSize},
-    },
+    information::defined_column_rows,
+    name::TableName,
     row_expiry,
-    runner::{ddl::partitions::qualified, run::Runner},
+    runner::{
+        ddl::partitions::qualified,
+        run::Runner,
+        show::size_columns::{self as sizes, TableSize},
+    },
     system::table_usage,
 };
 

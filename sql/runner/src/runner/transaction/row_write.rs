@@ -22,9 +22,8 @@ use twofold_proto::{
 };
 
 use crate::{
-    bind::TableName,
     exec::{Route, backend::Backend},
-    parse::text::quoted,
+    name::{TableName, quoted},
     runner::{Outcome, Output, Runner, Source, Stop, output::Collected},
 };
 

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use twofold_expr::value::Datum;
 use twofold_proto::schema::Schema;
 
-use super::{View, keys, statistics_rows};
-use crate::{bind::TableName, plan::statistics::TableStatistics, system::TableUsage};
+use crate::{
+    information::{View, keys, statistics_rows},
+    name::TableName,
+    plan::statistics::TableStatistics,
+    system::TableUsage,
+};
 
 /// InnoDB's page, of which all its sizes are multiples.
 const PAGE_BYTES: u64 = 16 << 10;

@@ -4,8 +4,11 @@ use std::fmt::Display;
 
 use twofold_expr::error::{SqlError, codes};
 
-use super::{Privilege, Privileges};
-use crate::{name::TableName, session::Session};
+use crate::{
+    name::TableName,
+    privilege::{Privilege, Privileges},
+    session::Session,
+};
 
 /// Error 1227 for a missing global privilege.
 pub fn privilege_needed(privilege: &str) -> SqlError {

@@ -21,7 +21,6 @@ use twofold_proto::{
     schema::ColumnType,
 };
 
-use super::{Action, CLOCK_SLOT, Program, Variable};
 use crate::{
     bind::{
         Receiver,
@@ -33,7 +32,9 @@ use crate::{
         variable_slot,
     },
     exec::statement::Compiled,
+    parse::program::variable::{CLOCK_SLOT, Variable},
     plan::{access_path::as_own, point::equated},
+    program::{Action, Program},
     rewrite::{conditions::contains, json_text::normalized, local_time::parses_dates},
 };
 

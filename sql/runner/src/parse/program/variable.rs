@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twofold_expr::{
     error::{SqlError, codes as common},
-    expression::{Context, store::stored_value},
+    expression::{Context, Conversion, store::stored_value, tree::Expr},
     types::SqlType,
     value::Datum,
 };
@@ -156,5 +156,28 @@ impl Locals {
     pub fn declared(&self, name: &str) -> Result<&Arc<Variable>, SqlError> {
         self.search(None, name)
             .ok_or_else(|| SqlError::new(codes::NO_SUCH_VARIABLE, format!("Undeclared variable: {name}")))
+    }
+}
+
+impl Variable {
+    /// The type that expressions give its values. An ENUM gets its numbers from [`Expr::member_number`].
+    pub(crate) fn value_type(&self) -> SqlType {
+        match self.sql_type {
+            SqlType::Enum(length) => SqlType::Varchar(length),
+            other => other,
+        }
+    }
+
+    /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
+    pub(crate) fn typed(&self, value: Expr) -> Expr {
+        let value = value.with_declaration(self.value_type(), &self.def.declared_type);
+        let collated = value.collated_by(Some(self.def.collation));
+        let shown = match self.value_type() {
+            SqlType::DateTime(digits) if matches!(SqlType::of(&self.def), SqlType::Timestamp(_)) => {
+                SqlType::Timestamp(digits)
+            }
+            other => other,
+        };
+        Expr::Convert(Box::new(collated), Conversion::Declare(shown))
     }
 }
