@@ -6,7 +6,7 @@ use clap::Parser;
 use twofold_expr::budget::STATEMENT_MIN;
 use twofold_proto::{Durability, config::Address};
 use twofold_runtime::{logging::Format, memory::parse_size};
-use twofold_sql::session::QUERY_MEMORY_MAX;
+use twofold_sql_bind::session::QUERY_MEMORY_MAX;
 
 /// Twofold API node: serves SQL, gRPC, HTTP, Redis and memcached clients. It is stateless; run as many as you need.
 ///

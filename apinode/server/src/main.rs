@@ -50,7 +50,7 @@ use twofold_runtime::{
     signals::StopRequests,
     thread, tls,
 };
-use twofold_sql::wire::password::StoredPassword;
+use twofold_sql_wire::password::StoredPassword;
 
 use arguments::{Arguments, DiscoveryPort};
 

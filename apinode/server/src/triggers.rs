@@ -17,10 +17,8 @@ use twofold_proto::{
     failure::Failure,
 };
 use twofold_runtime::panics::contain;
-use twofold_sql::{
-    account::Identity,
-    runner::{NewRows, RowSession},
-};
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_runner::{NewRows, RowSession};
 
 use crate::{access::Principal, limits::Share, sql};
 

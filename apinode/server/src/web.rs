@@ -21,14 +21,12 @@ use twofold_runtime::{
     http::{Body, JSON, TEXT, answer, health, is_addressed_to, is_from_other_user, refuse_other_user},
     scrape,
 };
-use twofold_sql::{
-    parse::{digest::digest_text, parse},
-    system::{
-        System,
-        lock_waits::{self, Clients, all_tables},
-        table_usage,
-    },
+use twofold_sql_bind::system::{
+    System,
+    lock_waits::{self, Clients, all_tables},
+    table_usage,
 };
+use twofold_sql_syntax::{digest::digest_text, parse};
 
 use crate::{auth::lock, sql};
 

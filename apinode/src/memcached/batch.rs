@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use hashbrown::HashTable;
 use twofold_proto::{limits::ROW_BYTES_MAX, placement::KeyHash, time::ClusterTime};
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use super::{
     answer::Entry,

@@ -21,7 +21,7 @@ use twofold_proto::{
     value::ValueRef,
     wire::Malformed,
 };
-use twofold_sql::privilege::Privileges;
+use twofold_sql_accounts::privilege::Privileges;
 
 use super::{
     command::{KEY_MAX, VALUE_MAX, signed, unsigned},
@@ -29,7 +29,7 @@ use super::{
 };
 
 /// Name of the table that holds items whose keys have no prefix of the config.
-pub const TABLE: &str = twofold_sql::runner::MEMCACHED_TABLE;
+pub const TABLE: &str = twofold_sql_runner::MEMCACHED_TABLE;
 /// What stands between the columns of a value.
 const SEPARATOR: u8 = b'|';
 const AMBIGUOUS: Malformed =

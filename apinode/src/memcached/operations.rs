@@ -13,7 +13,7 @@ use twofold_proto::{
     time::ClusterTime,
     value::ValueRef,
 };
-use twofold_sql::privilege::Privileges;
+use twofold_sql_accounts::privilege::Privileges;
 
 use super::{
     command::Verb,

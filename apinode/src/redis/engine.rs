@@ -156,7 +156,7 @@ impl Engine {
 
     /// Creates the SQL views of Redis data, unless they exist. Commands do not need them, so a failure is not reported.
     async fn create_views(&self) {
-        for view in twofold_sql::redis::views() {
+        for view in twofold_sql_bind::redis::views() {
             let change = CatalogChange::CreateView { view, replace: false };
             if let Answer::Failed(failure) = self.cluster.submit(Request::Change(change)).await
                 && failure.error.code != ErrorCode::TableExists

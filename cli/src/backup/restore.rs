@@ -6,7 +6,7 @@ use twofold_proto::{
     error::{ErrorCode, counted},
     ids::Epoch,
 };
-use twofold_sql::relocate::relocate;
+use twofold_sql_bind::relocate::relocate;
 use twofold_stream::restore::{Choice, Renaming};
 
 use super::{Progress, Source, stop_on_signal};

@@ -11,7 +11,7 @@ use twofold_grpc::{
     show::aligned,
     v1::{self, SqlRequest, value::Kind},
 };
-use twofold_sql::tool::TOOL_SETTINGS;
+use twofold_sql_runner::tool::TOOL_SETTINGS;
 
 use super::{Client, values};
 use crate::client::Failure;

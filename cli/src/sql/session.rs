@@ -4,7 +4,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use twofold_grpc::v1::{SqlOutcome, SqlRequest, SqlResponse, Value, value::Kind};
-use twofold_sql::tool::TOOL_SETTINGS;
+use twofold_sql_runner::tool::TOOL_SETTINGS;
 
 use crate::{client::Failure, data::Api};
 

@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use twofold_grpc::v1::{SqlRequest, Value, value::Kind as ValueKind};
 use twofold_proto::error::counted;
-use twofold_sql::row_expiry::DUMP_BEGINNING;
+use twofold_sql_bind::row_expiry::DUMP_BEGINNING;
 
 use super::{
     DEFAULT_DATABASE, NULL, column::Kind, destination::Destination, formula, interruptible, progress, quoted,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use crate::table::qualified;
 

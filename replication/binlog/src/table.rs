@@ -12,7 +12,7 @@ use twofold_proto::{
     catalog::{ColumnDef, TableDef},
     schema::ColumnType,
 };
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 /// A statement that writes rows takes no further one once it has this length.
 pub const STATEMENT_BYTES: usize = 512 << 10;

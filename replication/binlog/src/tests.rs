@@ -11,7 +11,7 @@ use twofold_proto::{
     schema::{Column, ColumnType, Table},
     value::Value,
 };
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 use crate::{
     Header, Invalid,

@@ -1,34 +1,114 @@
-//! SQL and the MySQL protocol, without I/O.
+//! Runs a session's statements: transactions, schema changes, locks, stored programs and SHOW.
 //!
-//! A statement passes through [`parse`], [`bind`] (names and types), [`plan`] (an optimized tree of operators) and [`exec`], which
-//! reaches the cluster through a `Backend`. [`wire`] encodes packets, and [`session`] holds a connection's state.
-//! [`program`] compiles and interprets stored programs, and `runner` drives all of these for a session.
-//! [`information`] and [`system`] present the catalog and the cluster as tables. Values and expressions come from [`twofold_expr`].
+//! A [`Runner`] is one session, and the sessions of a [`Thread`] share their plans. They reach the cluster, the clock and the rest of
+//! their API node only through a [`Host`], and their connection through a [`Presence`] and a [`Writer`]. The API node and the
+//! simulator each implement those.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `statement`, `run` | Bind a statement, dispatch it, and repeat it after a schema change |
+//! | `backend` | Serves the executor |
+//! | `transaction` | Owns the open transaction, its snapshot and its metadata locks. Also runs the row operations that fire triggers. |
+//! | `ddl` | Schema changes |
+//! | `programs` | Procedures, functions and triggers |
+//! | `table_locks`, `user_locks` | LOCK TABLES and GET_LOCK |
+//! | `show`, [`accounts`] | Statements about the catalog, the cluster and its users |
 
-pub mod account;
-pub mod auto_increment;
-pub mod bind;
-mod counter;
-pub mod delimited;
-#[cfg(test)]
-mod evaluate_tests;
-pub mod event;
-pub mod exec;
-pub mod file_charset;
-pub mod information;
-mod loader;
-mod name;
-pub mod parse;
-pub mod plan;
-pub mod privilege;
-pub mod program;
-pub mod redis;
-pub mod relocate;
-mod rewrite;
-pub mod role;
-pub mod row_expiry;
-pub mod runner;
-pub mod session;
-pub mod system;
+pub mod accounts;
+mod backend;
+mod binary_log;
+pub mod counters;
+mod cursor;
+mod ddl;
+mod delivery;
+mod digest;
+mod durable;
+mod globals;
+mod handle;
+mod host;
+mod load;
+mod named;
+mod output;
+mod prepared;
+mod presence;
+mod programs;
+mod read_only;
+mod run;
+mod scheduler;
+mod settings;
+mod show;
+mod statement;
+mod table_locks;
+mod tasks;
+mod thread;
+mod time_limit;
 pub mod tool;
-pub mod wire;
+mod tracking;
+mod transaction;
+mod user_locks;
+
+use std::io;
+
+use twofold_expr::error::SqlError;
+use twofold_proto::{error::Error, failure::Failure};
+pub use twofold_sql_syntax::{
+    audit::Audited,
+    counter::{Counter, Counts},
+};
+
+pub use self::{
+    cursor::Cursor,
+    digest::{Digest, DigestKey},
+    handle::Name,
+    host::{Accounts, Admission, Cluster, Guard, Host, Node, NodeStatus, Scheduler, Severity, Ticket},
+    output::{Output, Writer},
+    prepared::{Prepared, PreparedStatements},
+    presence::{Executed, Presence, Quota, Watch},
+    run::{Outcome, Runner},
+    show::{is_like, sizes::Sizes},
+    statement::{Source, shares},
+    thread::{NodeSettings, Thread},
+    transaction::{NewRows, RowSession},
+};
+
+/// The table of memcached's items, which every API node needs in order to start.
+pub const MEMCACHED_TABLE: &str = "memcached";
+
+/// Why a statement has come to an end early.
+#[derive(Debug)]
+pub enum Stop {
+    /// It has failed; the connection goes on.
+    Failed(SqlError),
+    /// The client is gone.
+    Gone(io::Error),
+}
+
+impl From<SqlError> for Stop {
+    fn from(error: SqlError) -> Stop {
+        Stop::Failed(error)
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Stop {
+        Stop::Gone(error)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        Stop::Failed(error.into())
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Failed(failure.into())
+    }
+}
+
+impl From<&Failure> for Stop {
+    fn from(failure: &Failure) -> Stop {
+        Stop::Failed(failure.into())
+    }
+}

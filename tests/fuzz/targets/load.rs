@@ -1,7 +1,7 @@
 //! The file of a LOAD DATA. The first three bytes select its character set, its format and the size of its packets.
 #![no_main]
 
-use twofold_sql::{
+use twofold_sql_syntax::{
     delimited::{Format, Line, Reader},
     file_charset::{FileCharset, Flaw},
 };

@@ -4,17 +4,15 @@
 
 use twofold_expr::{charset::Charset, error::SqlError, expression::datum_type};
 use twofold_fuzz::{SEPARATOR, chunks};
-use twofold_sql::{
-    session::PACKET_MAX,
-    wire::{
-        capability,
-        command::{Command, Parameters},
-        compression::Algorithm,
-        handshake::{Login, asks_for_tls},
-        packet::Packets,
-        password::{NONCE, StoredPassword},
-        result::{ResultColumn, put_binary_row, put_error, put_text_row},
-    },
+use twofold_sql_bind::session::PACKET_MAX;
+use twofold_sql_wire::{
+    capability,
+    command::{Command, Parameters},
+    compression::Algorithm,
+    handshake::{Login, asks_for_tls},
+    packet::Packets,
+    password::{NONCE, StoredPassword},
+    result::{ResultColumn, put_binary_row, put_error, put_text_row},
 };
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));

@@ -15,7 +15,8 @@ use twofold_proto::{
     schema::Schema,
 };
 use twofold_runtime::{Origin, audit, panics::contain, tls::Stream};
-use twofold_sql::{account::Identity, name::OWN_DATABASE, privilege::Privileges, session::SYSTEM_DATABASE};
+use twofold_sql_accounts::{account::Identity, name::OWN_DATABASE, privilege::Privileges};
+use twofold_sql_bind::session::SYSTEM_DATABASE;
 
 use super::{
     Authenticator, HasAuthenticator, certificate::accept, limits::Share, logins::AccountWatch,

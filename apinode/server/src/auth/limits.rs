@@ -13,7 +13,7 @@ use std::{
 use tokio::time::sleep;
 use twofold_expr::budget::Allowance;
 use twofold_proto::error::{Error, ErrorCode};
-use twofold_sql::account::{Account, Limits};
+use twofold_sql_accounts::account::{Account, Limits};
 
 use crate::memory::{self, Budget, Purpose};
 

@@ -16,12 +16,12 @@ use std::{
 use tokio::{sync::Notify, time::sleep};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::error::{Error, ErrorCode};
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Account, Grants, Identity},
     role::RoleChoice,
-    runner::accounts::user::User,
-    wire::password::StoredPassword,
 };
+use twofold_sql_runner::accounts::user::User;
+use twofold_sql_wire::password::StoredPassword;
 
 use super::{Authenticator, lock, users::read_users};
 

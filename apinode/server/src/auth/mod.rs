@@ -13,7 +13,8 @@ use std::{
 };
 
 use twofold_runtime::Origin;
-use twofold_sql::{account::LOCALHOST, wire::password::StoredPassword};
+use twofold_sql_accounts::account::LOCALHOST;
+use twofold_sql_wire::password::StoredPassword;
 
 use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
 

@@ -30,7 +30,7 @@ use twofold_proto::{
     schema::{Column, ColumnType, Table},
     value::Value,
 };
-use twofold_sql::account::Account;
+use twofold_sql_accounts::account::Account;
 use twofold_stream::subscription::ResumeToken;
 
 /// The trailing metadata that carries a token.

@@ -18,14 +18,14 @@ use twofold_proto::{
     value::{Value, ValueRef},
 };
 use twofold_runtime::Origin;
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Account, Identity, LOCALHOST, ROOT},
-    bind::{PRIMARY, table::rows, tree::BoundTable},
     name::TableName,
     role::RoleGraph,
-    runner::accounts::user::{NAME_MAX, TABLE, User, users_of},
-    wire::password::StoredPassword,
 };
+use twofold_sql_bind::{PRIMARY, table::rows, tree::BoundTable};
+use twofold_sql_runner::accounts::user::{NAME_MAX, TABLE, User, users_of};
+use twofold_sql_wire::password::StoredPassword;
 
 use super::{
     Authenticator,

@@ -16,7 +16,8 @@ use twofold_proto::{
     schema::Schema,
     value::ValueRef,
 };
-use twofold_sql::{account::Identity, bind::RowDefaults, session::Session};
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_bind::{RowDefaults, session::Session};
 
 use super::{
     convert::value_of,

@@ -8,12 +8,10 @@ use twofold_proto::{
     catalog::ColumnDef, constraint::split_name, error::Error, schema::ColumnType,
     stored_program::ProgramKind, value::ValueRef,
 };
-use twofold_sql::{
-    account::Identity,
-    bind::create_statement,
+use twofold_sql_accounts::{account::Identity, name::quoted, privilege::Privilege};
+use twofold_sql_bind::{
+    create_statement,
     information::{programs, views},
-    name::quoted,
-    privilege::Privilege,
 };
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 

@@ -20,7 +20,8 @@ use twofold_proto::{
     figure::Figure,
     time::ClusterTime,
 };
-use twofold_sql::{account::Identity, privilege::Privilege, session::SYSTEM_DATABASE};
+use twofold_sql_accounts::{account::Identity, privilege::Privilege};
+use twofold_sql_bind::session::SYSTEM_DATABASE;
 use twofold_stream::subscription::{
     Action, Change, Filter, MayRead, Object, Origin, ResumeToken, RowBatch, SchemaChange, Subscription,
 };

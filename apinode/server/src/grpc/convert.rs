@@ -17,7 +17,7 @@ use twofold_proto::{
     time::{ClusterTime, Duration},
     value::ValueRef,
 };
-use twofold_sql::privilege::{Privilege, Privileges};
+use twofold_sql_accounts::privilege::{Privilege, Privileges};
 
 use super::{
     automatic::{self, Automatic},

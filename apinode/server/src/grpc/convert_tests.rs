@@ -11,7 +11,7 @@ use twofold_proto::{
     schema::{Column, Table},
     wire::Reader,
 };
-use twofold_sql::account::Identity;
+use twofold_sql_accounts::account::Identity;
 
 use super::*;
 use pb::{operation::Kind, value::Kind as ValueKind};

@@ -20,10 +20,8 @@ use twofold_proto::{
     operation::OperationKind,
     time::ClusterTime,
 };
-use twofold_sql::{
-    account::Identity,
-    runner::{NewRows, RowSession},
-};
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_runner::{NewRows, RowSession};
 
 use super::{
     Twofold,

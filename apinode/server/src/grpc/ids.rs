@@ -18,10 +18,8 @@ use twofold_proto::{
     value::ValueRef,
     wire::Reader,
 };
-use twofold_sql::{
-    auto_increment::{StatementIds, exhausted},
-    runner::counters::id_max,
-};
+use twofold_sql_exec::auto_increment::{StatementIds, exhausted};
+use twofold_sql_runner::counters::id_max;
 
 use super::status::sql_failure;
 use crate::sql::{Counters, largest_id};

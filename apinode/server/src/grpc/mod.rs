@@ -54,7 +54,7 @@ use twofold_proto::{
     failure::{Failure, TransactionToken},
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
-use twofold_sql::{account::Identity, privilege::Privilege};
+use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
 use crate::{
     access::{Access, Permitted, Principal, permit, require},

@@ -20,13 +20,11 @@ use twofold_proto::{
     value::ValueRef,
 };
 use twofold_runtime::clock::Clock;
-use twofold_sql::{
-    name::TableName,
-    parse::{quoting::Quoting, text},
-    runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares},
-    session::idle_timeout,
-    wire::result::{Done, ResultColumn},
-};
+use twofold_sql_accounts::name::{TableName, quoted};
+use twofold_sql_bind::session::idle_timeout;
+use twofold_sql_runner::{Counter, Outcome, Output, Runner, Source, Stop, Writer, shares};
+use twofold_sql_syntax::{quoting::Quoting, text};
+use twofold_sql_wire::result::{Done, ResultColumn};
 
 use super::{
     convert,
@@ -82,7 +80,7 @@ impl Script {
                 format!("cannot convert `{}`: in SQL, that name means table `{}`", request.name, name.table);
             return Err(Error::new(ErrorCode::BadTable, text));
         }
-        let [database, table] = [name.database, name.table].map(|part| crate::name::quoted(&part));
+        let [database, table] = [name.database, name.table].map(|part| quoted(&part));
         let sql = format!("ALTER TABLE {database}.{table} STORAGE {storage}");
         Ok(Script::new(pb::SqlRequest { sql, ..Default::default() }))
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{error::Error, schema::Schema};
-use twofold_sql::{bind::RowDefaults, privilege::Privileges};
+use twofold_sql_accounts::privilege::Privileges;
+use twofold_sql_bind::RowDefaults;
 
 use crate::access::{Permitted, held};
 

@@ -20,7 +20,7 @@ use twofold_proto::{
     schema::Schema,
     value::ValueRef,
 };
-use twofold_sql::{account::Identity, privilege::Privilege};
+use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
 use super::{
     convert::{columns, conditions, value},

@@ -29,10 +29,8 @@ use twofold_proto::{
     failure::Failure,
     message::TransactionState,
 };
-use twofold_sql::{
-    account::Identity,
-    runner::{NewRows, RowSession, accounts::revoked},
-};
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_runner::{NewRows, RowSession, accounts::revoked};
 
 use super::{
     Twofold, convert,

@@ -23,7 +23,7 @@ use twofold_proto::{
     failure::Failure,
 };
 use twofold_runtime::http::JSON;
-use twofold_sql::account::Account;
+use twofold_sql_accounts::account::Account;
 
 use super::{
     json::{Document, JsonFormat, choice},

@@ -12,7 +12,7 @@ use twofold_proto::{
     schema::{ColumnType, Schema},
     time::ClusterTime,
 };
-use twofold_sql::{name::OWN_DATABASE, privilege::Privileges};
+use twofold_sql_accounts::{name::OWN_DATABASE, privilege::Privileges};
 
 use super::{
     json::{Json, Scalar, choice, flag, required},

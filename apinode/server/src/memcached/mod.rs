@@ -42,11 +42,11 @@ use twofold_proto::{
     figure::{Figure, FigureKind},
     time::ClusterTime,
 };
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Grants, Identity},
     privilege::Privilege,
-    runner::{NewRows, RowSession},
 };
+use twofold_sql_runner::{NewRows, RowSession};
 
 use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};
 

@@ -18,7 +18,7 @@ use std::{
 
 use futures_util::task::AtomicWaker;
 use twofold_cluster_client::request::ResultDemand;
-use twofold_sql::account::Account as UserName;
+use twofold_sql_accounts::account::Account as UserName;
 
 use crate::auth::lock;
 

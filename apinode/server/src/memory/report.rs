@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_expr::value::Datum;
 use twofold_proto::ids::NodeId;
-use twofold_sql::{account::Identity, privilege::Privilege};
+use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
 use super::{Account, Budget, Connection, NODE, Pool, Purpose, User};
 use crate::auth::host;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use twofold_redis::spec::{self, Spec};
-use twofold_sql::account::Account;
+use twofold_sql_accounts::account::Account;
 
 use super::{
     pubsub::{Mailbox, Message},

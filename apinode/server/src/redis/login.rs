@@ -10,7 +10,7 @@ use twofold_redis::{
     number,
     resp::Protocol,
 };
-use twofold_sql::account::ROOT;
+use twofold_sql_accounts::account::ROOT;
 
 use super::{
     admin::client_name,

@@ -9,7 +9,7 @@ use twofold_redis::{
     resp::Output,
     spec::{Class, Command, NO_AUTH, NO_MULTI},
 };
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use super::{
     Thread, admin,

@@ -6,7 +6,7 @@ use twofold_redis::{
     layout::{DATABASES, heads_name},
     spec::{Class, Command},
 };
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::Identity,
     privilege::{Privilege, Privileges},
 };

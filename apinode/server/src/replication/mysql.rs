@@ -17,7 +17,7 @@ use twofold_mysql::{
 };
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_runtime::panics::contain;
-use twofold_sql::runner::{Outcome, Runner, Stop};
+use twofold_sql_runner::{Outcome, Runner, Stop};
 
 use crate::sql::{Place, Server, Thread};
 

@@ -12,7 +12,7 @@ use twofold_grpc::replication::v1::{
 };
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_runtime::panics::contain;
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 use twofold_stream::{
     feed, host,
     replication::{Mode, Source},

@@ -18,24 +18,29 @@ use twofold_expr::{
 use twofold_proto::error::Error;
 use twofold_runtime::panics::{Panicked, contain};
 use twofold_runtime::{Clock, Origin, alarm::Alarm, audit};
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Account, Identity},
-    bind::tree::{Delivery, Statement},
-    parse::{parse, text},
-    runner::{
-        Counter, Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User,
-        is_like,
-    },
-    session::{PACKET_MAX, Timeouts, VERSION, idle_timeout},
-    wire::{
-        capability,
-        command::Command,
-        handshake::{self, Greeting, Login},
-        packet::{Packets, malformed},
-        password::{self, Method, NONCE, StoredPassword},
-        result::{self, Answers, Done},
-        status,
-    },
+    name::quoted,
+};
+use twofold_sql_bind::{
+    session::{PACKET_MAX, Timeouts, idle_timeout},
+    tree::{Delivery, Statement},
+};
+use twofold_sql_runner::{
+    Counter, Cursor, Outcome, Output, PreparedStatements, Runner, Source, Stop, accounts::user::User, is_like,
+};
+use twofold_sql_syntax::{
+    parse,
+    text::{self, VERSION},
+};
+use twofold_sql_wire::{
+    capability,
+    command::Command,
+    handshake::{self, Greeting, Login},
+    packet::{Packets, malformed},
+    password::{self, Method, NONCE, StoredPassword},
+    result::{self, Answers, Done},
+    status,
 };
 
 use super::{
@@ -541,7 +546,7 @@ impl Connection {
 
     /// The columns of a table, by which clients complete names.
     async fn field_list(&mut self, table: &[u8], pattern: &[u8]) -> Result<(), SqlError> {
-        let parsed = parse(&format!("SELECT * FROM {}", crate::name::quoted(&self.name(table)?)))?;
+        let parsed = parse(&format!("SELECT * FROM {}", quoted(&self.name(table)?)))?;
         let (statement, _) = self.runner.bind(&parsed, &[]).await?;
         if let Statement::Select(select) = &**statement {
             let pattern = Some(self.name(pattern)?).filter(|pattern| !pattern.is_empty());

@@ -24,12 +24,12 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::{audit, clock::Clock};
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Account, Identity},
     privilege::Privilege,
-    runner::Audited,
-    system::lock_waits::Client,
 };
+use twofold_sql_bind::system::lock_waits::Client;
+use twofold_sql_runner::Audited;
 
 use super::host::Process;
 use crate::{

@@ -18,7 +18,7 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::clock::Clock;
-use twofold_sql::runner::{Digest, DigestKey};
+use twofold_sql_runner::{Digest, DigestKey};
 
 use super::host;
 use crate::auth::lock;

@@ -22,10 +22,8 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::clock::Clock;
-use twofold_sql::{
-    auto_increment::IdCache,
-    runner::counters::{self, CounterHost, CounterKey},
-};
+use twofold_sql_exec::auto_increment::IdCache;
+use twofold_sql_runner::counters::{self, CounterHost, CounterKey};
 use twofold_stream::replication::counters::definition;
 
 use crate::auth::lock;

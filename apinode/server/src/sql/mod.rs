@@ -34,10 +34,8 @@ use twofold_proto::{
     Durability,
     figure::{Figure, FigureKind},
 };
-use twofold_sql::{
-    runner::{self, Counter, NodeSettings, Runner, Sizes},
-    wire::{packet::Packets, result},
-};
+use twofold_sql_runner::{self as runner, Counter, NodeSettings, Runner, Sizes};
+use twofold_sql_wire::{packet::Packets, result};
 
 pub use self::host::set_node_id;
 pub use crate::auth::Settings;

@@ -12,16 +12,12 @@ use std::{
 use tokio::{net::TcpStream, time};
 use twofold_expr::value::Datum;
 use twofold_proto::error::Error;
-use twofold_sql::{
-    exec::{Pending, StoredRow},
-    runner::{Counter, Cursor, Writer},
-    wire::{
-        capability,
-        packet::{Mark, Packets},
-        result::{
-            Answers, DefinitionCache, ResultColumn, binary_row, put_binary_row, put_header, put_text_row,
-        },
-    },
+use twofold_sql_exec::{Pending, StoredRow};
+use twofold_sql_runner::{Counter, Cursor, Writer};
+use twofold_sql_wire::{
+    capability,
+    packet::{Mark, Packets},
+    result::{Answers, DefinitionCache, ResultColumn, binary_row, put_binary_row, put_header, put_text_row},
 };
 
 use super::{

@@ -31,11 +31,11 @@ use twofold_proto::{
     ids::NodeId,
 };
 use twofold_runtime::{Credentials, Local, scrape};
-use twofold_sql::{
+use twofold_sql_accounts::{
     account::{Account, Identity},
     privilege::Privilege,
-    system::lock_waits::{Client, Clients},
 };
+use twofold_sql_bind::system::lock_waits::{Client, Clients};
 
 use super::{
     Presence, Server,

@@ -19,7 +19,7 @@ use rustix::{fs::OFlags, io::Errno};
 use tokio::{runtime, task::spawn_blocking};
 use twofold_expr::error::{Code, SqlError, codes};
 use twofold_proto::figure::{Figure, FigureKind};
-use twofold_sql::exec::{Pending, TempFile};
+use twofold_sql_exec::{Pending, TempFile};
 
 /// Unlike `/tmp`, this is on disk almost everywhere. It is writable in containers and under systemd's `PrivateTmp`.
 const DEFAULT_DIRECTORY: &str = "/var/tmp";

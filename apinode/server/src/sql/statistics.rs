@@ -7,7 +7,7 @@ use std::{
 };
 
 use twofold_proto::ids::TableId;
-use twofold_sql::plan::statistics::TableStatistics;
+use twofold_sql_plan::statistics::TableStatistics;
 
 /// The memory of all samples. Beyond it, those that were used least recently are dropped.
 const BYTES_MAX: usize = 128 << 20;

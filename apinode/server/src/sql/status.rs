@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use twofold_sql::runner::{Counter, Counts};
+use twofold_sql_runner::{Counter, Counts};
 
 use crate::auth::lock;
 

@@ -1,7 +1,7 @@
 //! Runs a command on one item: builds its operations, and turns their results into its response.
 
 use twofold_proto::{result::ResultCode, time::ClusterTime};
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use super::packet::{Access, Body, Header, Status, number};
 use crate::memcached::{

@@ -12,7 +12,7 @@ use std::{
 
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::rows::{Change, NULL, Row};
 use crate::{

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use twofold_sql::{name::quoted, parse::quoting::Quoting};
+use twofold_sql_accounts::name::quoted;
+use twofold_sql_syntax::quoting::Quoting;
 
 use super::words::{Word, words};
 use crate::table::put_bytes;

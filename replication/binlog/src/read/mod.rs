@@ -17,7 +17,7 @@ use std::{
 
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::wire::Reader;
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 pub use self::{changes::Write, dialect::shown_definition, statement::Definition};
 use self::{

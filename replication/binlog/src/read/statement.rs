@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{
     Upstream,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 use super::{
     changes::{Changes, Target},

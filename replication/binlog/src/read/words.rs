@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twofold_sql::parse::{
+use twofold_sql_syntax::{
     pieces::{Piece, PieceKind, pieces},
     quoting::Quoting,
 };

@@ -9,7 +9,7 @@ use twofold_proto::{
     message::Catalog,
     way_back::{WayBack, WayBacks},
 };
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{
     Audience, Statement, mariadb,

@@ -5,10 +5,8 @@ use std::ops::Range;
 
 use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_proto::{catalog::TableDef, collation::Repertoire, constraint::CheckState};
-use twofold_sql::{
-    bind::table_text::{ColumnText, Constraint, ConstraintText, TableText},
-    name::quoted,
-};
+use twofold_sql_accounts::name::quoted;
+use twofold_sql_bind::table_text::{ColumnText, Constraint, ConstraintText, TableText};
 
 use super::{
     Statement,

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{message::Catalog, sql_view::SqlView, stored_program::StoredProgram};
-use twofold_sql::{
+use twofold_sql_accounts::name::TableName;
+use twofold_sql_bind::{
     event,
     information::{programs, views},
-    name::TableName,
 };
 
 use super::{Statement, definitions::Replica, words::pieces};

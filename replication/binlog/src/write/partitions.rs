@@ -1,7 +1,7 @@
 //! Keeps the partitions of replicas equal to those of this cluster, as far as MySQL allows them.
 
 use twofold_proto::catalog::TableDef;
-use twofold_sql::bind::portable_partitions::PortablePartitions;
+use twofold_sql_bind::portable_partitions::PortablePartitions;
 
 /// The partitions that replicas have for a table.
 #[derive(Debug)]

@@ -10,10 +10,8 @@ use twofold_proto::{
     search::Method,
     value::Value,
 };
-use twofold_sql::{
-    bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText},
-    name::{TableName, quoted},
-};
+use twofold_sql_accounts::name::{TableName, quoted};
+use twofold_sql_bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText};
 
 use super::{
     Statement,

@@ -1,6 +1,6 @@
 //! Finds the words of a generated statement or of a stored program.
 
-use twofold_sql::parse::{self, quoting::Quoting};
+use twofold_sql_syntax::{self as parse, quoting::Quoting};
 
 /// Splits a text into tokens, comments and single spaces. Joined, they give the text again.
 pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {

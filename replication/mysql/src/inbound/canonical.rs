@@ -15,14 +15,15 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
-use twofold_sql::{
-    account::Identity,
-    bind::{Binder, Define, ProgramDefinition, Views, constraint, settle_default, tree::Statement},
+use twofold_sql_accounts::{account::Identity, name::TableName};
+use twofold_sql_bind::{
+    Binder, Define, ProgramDefinition, Views, constraint,
     information::{programs, views},
-    name::TableName,
-    parse::{ENGINES_WITHOUT_ROWS, parse_in},
     session::Session,
+    settle_default,
+    tree::Statement,
 };
+use twofold_sql_syntax::{ENGINES_WITHOUT_ROWS, parse_in};
 
 use super::{
     definition_line::{Line, Part},

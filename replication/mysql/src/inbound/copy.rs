@@ -18,7 +18,7 @@ use twofold_binlog::{
 };
 use twofold_expr::types::SqlType;
 use twofold_proto::{ids::PartitionId, schema::Schema};
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{
     Console, Session, WRITER_SETTINGS,

@@ -10,7 +10,7 @@ use twofold_proto::{
     value::Value,
     way_back::ZERO_TIMESTAMP,
 };
-use twofold_sql::bind::table_text::{
+use twofold_sql_bind::table_text::{
     ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause,
 };
 

@@ -1,7 +1,7 @@
 //! Hands the scheduled events over at the cutover. Until then, they are disabled here.
 
 use twofold_binlog::table::qualified;
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{
     Console, accounts,

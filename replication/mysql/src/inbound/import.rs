@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use twofold_binlog::{object::Kind, read::Scope};
-use twofold_sql::name::quoted;
+use twofold_sql_accounts::name::quoted;
 use twofold_stream::replication::link as links;
 
 use super::{

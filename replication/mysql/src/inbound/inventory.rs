@@ -7,7 +7,7 @@ use twofold_binlog::{
     read::Scope,
     table::literal,
 };
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 use super::Session;
 use crate::Result;

@@ -12,7 +12,7 @@ use twofold_proto::{
     schema::{Column, ColumnType, Index, Schema, Table},
     value::Value,
 };
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 use twofold_stream::{host, replication::link::NAME_MAX, rows};
 
 use crate::{Error, Result};

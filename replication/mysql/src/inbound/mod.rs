@@ -27,7 +27,7 @@ use std::borrow::Cow;
 
 use futures_util::future::LocalBoxFuture;
 use twofold_client_driver::handle::Handle;
-use twofold_sql::tool::TOOL_SETTINGS;
+use twofold_sql_runner::tool::TOOL_SETTINGS;
 
 use crate::Result;
 

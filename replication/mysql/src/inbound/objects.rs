@@ -13,10 +13,8 @@ use twofold_binlog::{
 };
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::stored_program::{ProgramKey, ProgramKind};
-use twofold_sql::{
-    information::{programs, views},
-    name::{TableName, quoted},
-};
+use twofold_sql_accounts::name::{TableName, quoted};
+use twofold_sql_bind::information::{programs, views};
 
 use super::{
     Cell, Console, globals,

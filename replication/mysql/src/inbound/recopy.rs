@@ -8,7 +8,7 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::tables::Tables;
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 use twofold_stream::{host, replication::link as links};
 
 use super::{

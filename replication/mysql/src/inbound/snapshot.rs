@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use twofold_binlog::{object::Kind, position::Position, read::Scope, table::qualified};
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 use super::{
     Console, inventory,

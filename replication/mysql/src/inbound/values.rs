@@ -6,7 +6,7 @@ use twofold_expr::{charset::Charset, types::SqlType};
 use twofold_proto::{
     ids::PartitionId, key::hash_distribution_key, limits::PARTITIONS, schema::Schema, value::ValueRef,
 };
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::Cell;
 use crate::{Error, Result};

@@ -17,7 +17,7 @@ use twofold_proto::{
     mysql_replication::{BinaryLog, LogPoint, LogStatus},
     way_back::{self, Databases, WayBacks},
 };
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_stream::host;
 
 use super::{

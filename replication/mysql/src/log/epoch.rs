@@ -18,7 +18,7 @@ use twofold_proto::{
     value::{Value, ValueRef},
     way_back::WayBack,
 };
-use twofold_sql::bind::WriterZones;
+use twofold_sql_bind::WriterZones;
 use twofold_stream::{feed, rows};
 
 use super::{

@@ -15,19 +15,17 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{schema::Schema, sql_view::SqlView};
-use twofold_sql::{
-    account::Identity,
-    bind::{
-        tree::{Setting, Statement},
-        *,
-    },
-    exec::{Execution, Halt, Pending, ResultWriter, statement::execute},
-    parse::{Parsed, parse, template::Template, template_cache::TemplateCache, text},
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_bind::{
     session::{PACKET_MAX, Session},
-    wire::{
-        packet::Packets,
-        result::{self, ResultColumn},
-    },
+    tree::{Setting, Statement},
+    *,
+};
+use twofold_sql_exec::{Execution, Halt, Pending, ResultWriter, statement::execute};
+use twofold_sql_syntax::{Parsed, parse, template::Template, template_cache::TemplateCache, text};
+use twofold_sql_wire::{
+    packet::Packets,
+    result::{self, ResultColumn},
 };
 
 use crate::tables::Tables;

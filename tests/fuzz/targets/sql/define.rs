@@ -7,12 +7,10 @@ use twofold_proto::{
     ids::{IndexId, TableId},
     schema::Schema,
 };
-use twofold_sql::{
-    bind::{Define, ProgramDefinition, constraint::Scope, create_statement, settle_default},
-    information::column_rows,
-    name::{TableName, quoted},
-    program::Program,
-    session::Session,
+use twofold_sql_accounts::name::{TableName, quoted};
+use twofold_sql_bind::{
+    Define, ProgramDefinition, constraint::Scope, create_statement, information::column_rows,
+    program::Program, session::Session, settle_default,
 };
 
 use crate::database::{Database, Result};

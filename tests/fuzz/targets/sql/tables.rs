@@ -21,14 +21,12 @@ use twofold_proto::{
     time::ClusterTime,
     wire::Reader,
 };
-use twofold_sql::{
-    exec::{
-        ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
-        backend::{Backend, Consistency, Snapshot},
-    },
-    plan::statistics::TableStatistics,
-    system::table::SystemTable,
+use twofold_sql_bind::system::table::SystemTable;
+use twofold_sql_exec::{
+    ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
+    backend::{Backend, Consistency, Snapshot},
 };
+use twofold_sql_plan::statistics::TableStatistics;
 
 /// Rows per table. Joins and correlated subqueries multiply it.
 const ROWS_MAX: usize = 3;

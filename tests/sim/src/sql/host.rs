@@ -32,15 +32,12 @@ use twofold_proto::{
     sql_profile::{SqlProfile, SqlSettings},
     time::{ClusterTime, Duration, Time},
 };
-use twofold_sql::{
-    account::{Account, Identity},
-    auto_increment::IdCache,
-    exec::{IndexScan, Pending, Replies, TempFile},
-    plan::statistics::TableStatistics,
-    runner::{
-        Accounts, Admission, Cluster, Guard, Name, Node, NodeStatus, Quota, Scheduler, Severity, Sizes,
-        Ticket, accounts::user::User, counters::CounterKey,
-    },
+use twofold_sql_accounts::account::{Account, Identity};
+use twofold_sql_exec::{IndexScan, Pending, Replies, TempFile, auto_increment::IdCache};
+use twofold_sql_plan::statistics::TableStatistics;
+use twofold_sql_runner::{
+    Accounts, Admission, Cluster, Guard, Name, Node, NodeStatus, Quota, Scheduler, Severity, Sizes, Ticket,
+    accounts::user::User, counters::CounterKey,
 };
 
 use super::{
@@ -517,7 +514,7 @@ impl Node for Port {
     fn transaction_clients<'a>(
         &'a self,
         _: &'a twofold_proto::config::ClusterConfig,
-    ) -> Pending<'a, twofold_sql::system::lock_waits::Clients> {
+    ) -> Pending<'a, twofold_sql_bind::system::lock_waits::Clients> {
         unreachable!("the workloads read no system tables")
     }
 

@@ -34,7 +34,7 @@ pub(crate) use host::TOKENS;
 use twofold_cluster_client::request::{Answer, CatalogVersion, Dependency};
 use twofold_datanode::mutation::Mutation;
 use twofold_proto::{random::Random, time::Duration};
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use self::{
     node::ApiNode,

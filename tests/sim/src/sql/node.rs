@@ -18,10 +18,8 @@ use twofold_proto::{
     random::Random,
     time::{Duration, Time},
 };
-use twofold_sql::{
-    exec::{Pending, Progress},
-    runner::{Executed, NodeSettings, Presence, Runner, Thread},
-};
+use twofold_sql_exec::{Pending, Progress};
+use twofold_sql_runner::{Executed, NodeSettings, Presence, Runner, Thread};
 
 use super::{Shared, TOKENS, host::Port, session::Session};
 use crate::world::{World, process::State};

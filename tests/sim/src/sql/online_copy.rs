@@ -8,7 +8,8 @@ use std::{cell::Cell, rc::Rc};
 
 use twofold_expr::error::codes;
 use twofold_proto::Durability;
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql_exec::Pending;
+use twofold_sql_runner::Cluster;
 
 use super::{
     Flaw, Outcome, Work,

@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql_exec::Pending;
+use twofold_sql_runner::Cluster;
 
 use super::{Outcome, Work, session::Session, writes::Writes};
 use crate::history::SystemRestart;

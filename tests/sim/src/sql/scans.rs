@@ -7,10 +7,8 @@ use twofold_cluster_client::{
     request::{Request, Results, Scope},
 };
 use twofold_proto::failure::Failure;
-use twofold_sql::{
-    exec::{IndexScan, Pending, Replies},
-    runner::{Cluster, Name},
-};
+use twofold_sql_exec::{IndexScan, Pending, Replies};
+use twofold_sql_runner::{Cluster, Name};
 
 use super::host::Port;
 use crate::workload::cursor::Cursor;

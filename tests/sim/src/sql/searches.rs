@@ -13,7 +13,8 @@ use twofold_proto::{
     schema::Index,
     search::{Method, centroids::Centroids, vector::Metric},
 };
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql_exec::Pending;
+use twofold_sql_runner::Cluster;
 
 use super::{
     Outcome, Work,

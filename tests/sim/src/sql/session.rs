@@ -12,10 +12,8 @@ use twofold_proto::{
     random::Random,
     time::Duration,
 };
-use twofold_sql::{
-    name::OWN_DATABASE,
-    runner::{self, Cluster, Runner, Scheduler, Stop},
-};
+use twofold_sql_accounts::name::OWN_DATABASE;
+use twofold_sql_runner::{self as runner, Cluster, Runner, Scheduler, Stop};
 
 use super::{Flaw, Outcome, Work, host::Port, node::Connection};
 use crate::checkers::Violation;

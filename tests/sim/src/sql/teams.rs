@@ -1,7 +1,7 @@
 //! Players swap teams and points while a global index on the team is dropped and built again. Each team always has the same number
 //! of players, and the points in a snapshot add up to 0.
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::{
     Outcome, Work,

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::{
     Outcome, Work, reports,

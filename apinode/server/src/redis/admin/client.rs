@@ -8,7 +8,7 @@ use twofold_redis::{
     number,
     spec::Command,
 };
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use crate::redis::{
     clients::{Client, Signal},

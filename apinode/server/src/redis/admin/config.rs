@@ -16,7 +16,7 @@ use twofold_redis::{
     resp::Output,
     spec::Command,
 };
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use super::slowlog;
 use crate::{

@@ -15,10 +15,8 @@ use twofold_redis::{
     spec,
 };
 use twofold_runtime::clock::random_seed;
-use twofold_sql::{
-    name::TableName,
-    system::{System, table_usage},
-};
+use twofold_sql_accounts::name::TableName;
+use twofold_sql_bind::system::{System, table_usage};
 
 use super::{config::eviction_policy, inspect};
 use crate::{

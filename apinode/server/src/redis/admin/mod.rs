@@ -12,7 +12,7 @@ use twofold_apinode::redis::Stop;
 use twofold_cluster_client::request::{Answer, Inspected, Request};
 use twofold_proto::{ids::PartitionId, message::Subject, placement::PartitionMap};
 use twofold_redis::{fault::Fault, number, resp::Output, spec::Command};
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 pub(super) use self::{
     client::client_name, config::Thresholds, info::UsageCache, monitor::Monitors, slowlog::SlowLog,

@@ -15,7 +15,7 @@ use twofold_redis::{
     resp::Output,
     spec::{Class, Command},
 };
-use twofold_sql::{account::Account, privilege::Privilege};
+use twofold_sql_accounts::{account::Account, privilege::Privilege};
 
 use crate::{
     auth::lock,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use twofold_redis::resp::Output;
-use twofold_sql::privilege::Privilege;
+use twofold_sql_accounts::privilege::Privilege;
 
 use crate::{
     auth::lock,

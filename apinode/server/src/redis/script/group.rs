@@ -11,7 +11,7 @@ use twofold_cluster_client::request::Dependency;
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::resp::{Output, Protocol};
 use twofold_redis::spec::{Args, Command};
-use twofold_sql::account::Identity;
+use twofold_sql_accounts::account::Identity;
 
 use super::calls::may_write;
 use super::source::Script;

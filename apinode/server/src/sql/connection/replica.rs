@@ -9,11 +9,9 @@ use twofold_expr::{
 };
 use twofold_mysql::log::Dump;
 use twofold_runtime::clock::Clock;
-use twofold_sql::{
-    privilege::Privilege,
-    runner::Stop,
-    wire::packet::{Packets, malformed},
-};
+use twofold_sql_accounts::privilege::Privilege;
+use twofold_sql_runner::Stop;
+use twofold_sql_wire::packet::{Packets, malformed};
 
 use super::{Connection, WRITE_BYTES, gone};
 

@@ -27,10 +27,8 @@ use twofold_proto::{
     mysql_replication::{LogPoint, LogStatus},
     time::ClusterTime,
 };
-use twofold_sql::{
-    exec::{IndexScan, Pending, Replies},
-    runner::{Admission, Cluster, Name, Ticket},
-};
+use twofold_sql_exec::{IndexScan, Pending, Replies};
+use twofold_sql_runner::{Admission, Cluster, Name, Ticket};
 
 use super::ThreadHost;
 use crate::monitor;

@@ -14,9 +14,9 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::clock::Clock;
-use twofold_sql::{
-    account::Identity,
-    runner::{self, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User},
+use twofold_sql_accounts::account::Identity;
+use twofold_sql_runner::{
+    self as runner, Audited, Counter, Counts, Digest, Executed, Guard, Quota, Watch, accounts::user::User,
 };
 
 use crate::{
@@ -129,7 +129,7 @@ impl Watch for AccountWatch {
         AccountWatch::update(self, identity)
     }
 
-    fn activate(&mut self, roles: twofold_sql::role::RoleChoice, identity: &mut Identity) {
+    fn activate(&mut self, roles: twofold_sql_accounts::role::RoleChoice, identity: &mut Identity) {
         AccountWatch::activate(self, roles, identity);
     }
 

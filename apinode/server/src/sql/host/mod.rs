@@ -21,16 +21,13 @@ use twofold_proto::{
     time::Time,
 };
 use twofold_runtime::clock::Clock;
-use twofold_sql::{
-    account::{Account, Identity},
-    auto_increment::IdCache,
-    exec::{Pending, TempFile},
-    plan::statistics::TableStatistics,
-    runner::{
-        self, Accounts, Guard, Node, NodeStatus, Quota, Scheduler, Severity, Sizes, accounts::user::User,
-        counters::CounterKey,
-    },
-    system::lock_waits::Clients,
+use twofold_sql_accounts::account::{Account, Identity};
+use twofold_sql_bind::system::lock_waits::Clients;
+use twofold_sql_exec::{Pending, TempFile, auto_increment::IdCache};
+use twofold_sql_plan::statistics::TableStatistics;
+use twofold_sql_runner::{
+    self as runner, Accounts, Guard, Node, NodeStatus, Quota, Scheduler, Severity, Sizes,
+    accounts::user::User, counters::CounterKey,
 };
 
 use self::cluster::Requests;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use twofold_sql::wire::packet::{Packets, Payload, Put};
+use twofold_sql_wire::packet::{Packets, Payload, Put};
 
 /// What is asked for of the server: databases, several statements, and what has to be.
 const CAPABILITIES: u32 = 1 << 9 | 1 << 13 | 1 << 15 | 1 << 16 | 1 << 17 | 1 << 19;

@@ -1,6 +1,6 @@
 //! `performance_schema.events_statements_summary_by_digest`.
 
-use twofold_sql::parse::{
+use twofold_sql_syntax::{
     digest::{TEXT_MAX, digest_text},
     parse,
 };

@@ -1,6 +1,6 @@
 //! Character sets, cursors, column definitions and session variables. The expected packets are those of MySQL 8.4.
 
-use twofold_sql::wire::packet::Payload;
+use twofold_sql_wire::packet::Payload;
 
 use super::{Client, Heard, Real, client, client_of, rows, serve};
 

@@ -10,10 +10,8 @@ use twofold_binlog::{
     table::{literal, qualified},
 };
 use twofold_proto::placement::KeyHash;
-use twofold_sql::{
-    bind::create_statement,
-    name::{TableName, quoted},
-};
+use twofold_sql_accounts::name::{TableName, quoted};
+use twofold_sql_bind::create_statement;
 use twofold_stream::host;
 
 use super::{Applier, HOLD_POLL_INTERVAL};

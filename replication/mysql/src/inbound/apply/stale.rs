@@ -11,7 +11,7 @@ use twofold_binlog::{
     object::{Kind, Object},
     position::Position,
 };
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 use twofold_stream::replication::link::LINKS_TABLE;
 
 use super::Applier;

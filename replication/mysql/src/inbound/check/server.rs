@@ -1,6 +1,6 @@
 //! Checks the source's settings and the user's grants.
 
-use twofold_sql::runner::is_like;
+use twofold_sql_runner::is_like;
 
 use super::{Findings, Level, Subject};
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 use twofold_binlog::object::{Kind, Object};
 use twofold_client_driver::handle::Handle;
 use twofold_expr::collation;
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 
 use super::{Verified, Writer};
 use crate::{

@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::future::{Either, select as race, try_join_all};
 use twofold_binlog::table::{literal, qualified};
-use twofold_sql::name::{TableName, quoted};
+use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{Verified, Writer, snapshots::Pair};
 use crate::{

@@ -16,7 +16,7 @@ use twofold_proto::{
     schema::{Schema, Table},
     value::{Value, ValueRef},
 };
-use twofold_sql::name::TableName;
+use twofold_sql_accounts::name::TableName;
 use twofold_stream::{
     replication::counters::{NEXT, definition},
     rows,

@@ -1,7 +1,7 @@
 //! Rows swap their unique badges and pass on points, while coordinators read or lock them by badge or in a procedure. Each badge always has
 //! one row, and the points in a snapshot add up to 0.
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

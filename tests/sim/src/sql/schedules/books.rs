@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

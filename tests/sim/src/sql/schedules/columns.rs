@@ -1,6 +1,7 @@
 //! A table drops its first column and appends another, which renumbers the rest. Each value tells the column that it was written to.
 
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql_exec::Pending;
+use twofold_sql_runner::Cluster;
 
 use crate::{
     history::SystemRestart,

@@ -1,6 +1,6 @@
 //! No child is an orphan, while deletes and key changes of parents cascade, and both tables are rebuilt, truncated or replaced.
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

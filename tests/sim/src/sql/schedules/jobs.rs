@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeSet};
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

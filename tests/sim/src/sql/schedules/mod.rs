@@ -11,7 +11,7 @@ mod tallies;
 pub(super) mod totals;
 mod triggers;
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::{Outcome, Work, session::Session};
 use crate::history::SystemRestart;

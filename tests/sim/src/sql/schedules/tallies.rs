@@ -5,7 +5,7 @@ use std::{
     rc::Rc,
 };
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

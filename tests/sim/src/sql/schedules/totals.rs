@@ -1,6 +1,6 @@
 //! Transfers with savepoints, or by a procedure, keep the sum of all purses at 0 while ALTER TABLE changes their table.
 
-use twofold_sql::exec::Pending;
+use twofold_sql_exec::Pending;
 
 use super::CHANGE_ODDS;
 use crate::{

@@ -5,7 +5,8 @@
 
 use std::{cell::Cell, rc::Rc};
 
-use twofold_sql::{exec::Pending, runner::Cluster};
+use twofold_sql_exec::Pending;
+use twofold_sql_runner::Cluster;
 
 use super::CHANGE_ODDS;
 use crate::{

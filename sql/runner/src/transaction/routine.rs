@@ -1,0 +1,44 @@
+//! Sends the request of a routine in the open transaction.
+
+use std::sync::Arc;
+
+use twofold_expr::program::routine::Outcome;
+use twofold_proto::{
+    failure::Failure, ids::TableId, message::WhenLocked, metadata_lock::Binding, operation::Operation,
+    schema::Schema,
+};
+
+use super::metadata_locks::Encoder;
+use crate::Runner;
+
+impl Runner {
+    /// Whether the session has a transaction whose statements need no checks beyond those of the data nodes.
+    pub(crate) fn can_call_routine(&self) -> bool {
+        self.transaction.open.as_ref().is_some_and(|open| open.can_call_routine())
+            && self.table_locks.is_none()
+            && !self.session.is_cluster_read_only()
+    }
+
+    /// The tables that the open transaction holds.
+    pub(crate) fn held_tables(&self) -> Vec<TableId> {
+        self.transaction.open.as_ref().map(|open| open.held().to_vec()).unwrap_or_default()
+    }
+
+    /// Sends the request of a routine that uses these tables. Returns `None` if it has had no effect.
+    ///
+    /// # Errors
+    /// If the transaction has ended.
+    pub(crate) async fn call_routine(
+        &mut self,
+        request: Operation,
+        binding: Binding,
+        tables: &[Arc<Schema>],
+    ) -> Result<Option<Outcome>, Failure> {
+        self.used_tables.add(tables);
+        let scoped = self.handle_for(&[], WhenLocked::Wait);
+        let Some(open) = &mut self.transaction.open else { return Ok(None) };
+        open.check_names(tables)?;
+        let encoder = Encoder { binding: Some(binding), ..Encoder::default() };
+        open.call_routine(scoped.as_ref().unwrap_or(&self.handle), request, encoder).await
+    }
+}
