@@ -7,10 +7,10 @@ use twofold_client::embed::{self, Thread, Workload};
 use twofold_client_driver::find::Found;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
+    catalog::schema::{Schema, Table},
     config::Address,
     error::ErrorCode,
     message::{Catalog, CatalogChange},
-    schema::{Schema, Table},
 };
 use twofold_runtime::Credentials;
 

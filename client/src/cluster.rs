@@ -30,13 +30,12 @@ use twofold_cluster_client::{
 use twofold_proto::{
     Durability,
     access::{Grant, Right},
+    catalog::{redefine::Redefinition, schema::Column},
     error::ErrorCode,
     format::ClusterVersion,
     ids::{Endpoint, NodeId, TableSet, WorkerId},
     message::{self, CatalogChange, Status},
-    metadata_lock::NameCheck,
-    redefine::Redefinition,
-    schema::Column,
+    operation::metadata_lock::NameCheck,
 };
 use twofold_runtime::{Credentials, Directory, Driver, Mailbox, Metrics, thread};
 
@@ -405,7 +404,7 @@ impl Cluster {
 
     /// The values of SQL's SET GLOBAL. A restricted client sees only the durability and the time zone.
     #[doc(hidden)]
-    pub fn globals(&self) -> Arc<twofold_proto::globals::Globals> {
+    pub fn globals(&self) -> Arc<twofold_proto::catalog::globals::Globals> {
         self.shared.tables.newest().definitions().globals.clone()
     }
 

@@ -27,7 +27,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{Endpoint, NodeId, WorkerId},
-    links::{LinkEffect, LinkInput, Linked, Links},
+    link::links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
     message::Catalog,
     operation::OperationRef,

@@ -4,10 +4,10 @@ use std::{fmt, sync::Arc};
 
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{self, ErrorClass, ErrorCode},
     failure::{Failure, TransactionToken},
     message::TransactionState,
-    schema::Schema,
 };
 
 /// Names a transaction whose outcome may be asked for.

@@ -81,17 +81,19 @@ pub use twofold_client_derive::Record;
 pub use twofold_cluster_client::request::Isolation;
 pub use twofold_proto::{
     Durability,
-    disk_table::Storage,
+    catalog::{
+        disk_table::Storage,
+        schema::{Column, ColumnType},
+    },
     error::{ErrorClass, ErrorCode},
-    filter::Comparison,
     ids::{Epoch, Version},
-    schema::{Column, ColumnType},
+    operation::filter::Comparison,
+    row::value::{Value, ValueRef},
     time::ClusterTime,
-    value::{Value, ValueRef},
 };
 pub use typed::TypedTable;
 
 /// The definition of a table, as [`Table::definition`] returns it.
 pub mod schema {
-    pub use twofold_proto::schema::{Column, ColumnType, Index, IndexState, Table};
+    pub use twofold_proto::catalog::schema::{Column, ColumnType, Index, IndexState, Table};
 }

@@ -12,14 +12,18 @@ use twofold_client_driver::{
 };
 use twofold_proto::{
     Durability,
-    disk_table::Storage,
+    catalog::{
+        disk_table::Storage,
+        schema::{self, Column, Schema},
+    },
     error::{self, ErrorCode},
-    filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::Version,
-    operation::{Change, LockMode, OperationKind},
-    schema::{self, Column, Schema},
+    operation::{
+        Change, LockMode, OperationKind,
+        filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
+    },
+    row::value::{Value, ValueRef},
     time::ClusterTime,
-    value::{Value, ValueRef},
 };
 
 use OperationKind::{Delete, Insert, Read, Update, Write};

@@ -4,9 +4,11 @@
 //! Every other field is converted through a [`ValueRef`].
 
 use twofold_proto::{
-    row::RowRef,
-    schema::{Column, ColumnType},
-    value::{Value, ValueRef},
+    catalog::schema::{Column, ColumnType},
+    row::{
+        RowRef,
+        value::{Value, ValueRef},
+    },
     wire::Reader,
 };
 

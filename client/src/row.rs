@@ -8,14 +8,18 @@ use std::{
 use smallvec::SmallVec;
 use twofold_client_driver::{assemble::Shape, whole_rows::visit_columns};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::Version,
-    operation::OperationKind,
-    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
+    operation::{
+        OperationKind,
+        result::{Refusal, ResultCode, ResultRef, ReturnedRow},
+    },
+    row::{
+        RowRef,
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::Reader,
 };
 

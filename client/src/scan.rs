@@ -12,12 +12,14 @@ use twofold_cluster_client::{
     scan::{Ranges, locks, program},
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{self, ErrorCode},
     failure::Failure,
-    filter::{FILTER_DEPTH_MAX, FilterBuilder},
-    result::ResultRef,
-    schema::Schema,
-    value::ValueRef,
+    operation::{
+        filter::{FILTER_DEPTH_MAX, FilterBuilder},
+        result::ResultRef,
+    },
+    row::value::ValueRef,
     wire::Reader,
 };
 
@@ -185,12 +187,13 @@ impl Rows {
 
 #[cfg(test)]
 mod tests {
+    use twofold_proto::{
+        catalog::schema::{Column, ColumnType},
+        row::value::Value,
+    };
+
     use super::*;
     use crate::operation::NewTable;
-    use twofold_proto::{
-        schema::{Column, ColumnType},
-        value::Value,
-    };
 
     /// Orders, placed by their shop; by customer.
     fn orders() -> Schema {

@@ -17,8 +17,10 @@ use twofold_proto::{
     failure::{Failure, TransactionToken},
     ids::TableId,
     message::{Catalog, TransactionState},
-    operation::OperationRef,
-    result::{ResultCode, ResultHead, ReturnedRow},
+    operation::{
+        OperationRef,
+        result::{ResultCode, ResultHead, ReturnedRow},
+    },
     wire::{Reader, Writer},
 };
 

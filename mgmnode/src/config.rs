@@ -11,13 +11,12 @@ use toml::{
 };
 use twofold_proto::{
     Durability,
+    catalog::{schema::NAME_BYTES_MAX, sql_profile::SqlSettings},
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
     error::Error,
     format::ClusterVersion,
     ids::NodeId,
     limits::{DATA_NODES_MAX, REPLICAS_MAX, WORKERS_MAX},
-    schema::NAME_BYTES_MAX,
-    sql_profile::SqlSettings,
 };
 
 pub use self::sql_profile::{parse_profile, write_with_sql};

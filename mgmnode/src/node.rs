@@ -36,17 +36,18 @@ use std::{
 
 use twofold_proto::{
     access::Grant,
-    catalog::Definitions,
+    catalog::{Definitions, sql_profile::SqlSettings},
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
     format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
-    link::{FrameHeader, Hello, Message, Messages, Received},
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::{
+        FrameHeader, Hello, Message, Messages, Received,
+        links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    },
     machine::Machine,
     message::{DiskRep, Kind, Life},
-    sql_profile::SqlSettings,
     time::{Duration, Time},
     view::{MemberState, View},
     wire::Malformed,

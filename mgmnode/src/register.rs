@@ -578,10 +578,10 @@ pub(crate) fn first_table(view: ViewNumber) -> u32 {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Index, IndexState, Table},
         error::ErrorCode,
         ids::{IndexId, TableId},
         message::FailedBuild,
-        schema::{Column, ColumnType, Index, IndexState, Table},
     };
 
     use super::*;

@@ -1,10 +1,10 @@
 //! Short notation for tests: `12b` is the life with incarnation 2 of node 12, `5 r1: 11a=up 12b=syncing` a view.
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Table},
     config::{Address, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     ids::{Epoch, Incarnation, NodeId, ViewNumber},
     message::Life,
-    schema::{Column, ColumnType, Table},
     view::{Cut, Member, MemberState, View},
 };
 

@@ -3,13 +3,11 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    catalog::{CatalogTable, Definitions, Purpose},
-    constraint::split_name,
+    catalog::{CatalogTable, Definitions, Purpose, constraint::split_name, sql_profile::SQL_SETTINGS_TABLE},
     error::{Error, ErrorCode},
     ids::{Endpoint, Incarnation, NodeId},
     link::Hello,
     placement::KeyHash,
-    sql_profile::SQL_SETTINGS_TABLE,
 };
 
 /// These hold accounts, keys and structures that only nodes can keep consistent.

@@ -2,7 +2,7 @@
 //!
 //! A *choice* is an `Option<Durability>`. The choice of a request or session wins, then that of the API node for the protocol, then
 //! [`TableDef::durability`](crate::catalog::TableDef::durability), then the cluster's:
-//! [`Globals::durability`](crate::globals::Globals::durability) or else [`ClusterConfig::durability`](crate::config::ClusterConfig::durability).
+//! [`Globals::durability`](crate::catalog::globals::Globals::durability) or else [`ClusterConfig::durability`](crate::config::ClusterConfig::durability).
 
 use std::{fmt, str::FromStr};
 

@@ -19,12 +19,10 @@ use std::{any::type_name, fmt};
 use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
-    catalog::{ColumnDef, TableDef},
-    catalog_delta::CatalogDelta,
+    catalog::{ColumnDef, TableDef, delta::CatalogDelta, schema::Table},
     error::{Error, ErrorCode},
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
-    schema::Table,
     wire::{Malformed, Reader, Writer},
 };
 

@@ -17,7 +17,7 @@ pub const KEY_BYTES_MAX: usize = 3072;
 pub const ENTRY_BYTES_MAX: usize = 9 * KEY_BYTES_MAX + 3 * COLUMNS_MAX + KEY_BYTES_MAX;
 /// Bytes of an encoded row, its key included: a memcached item of 1 MiB and its key fit.
 pub const ROW_BYTES_MAX: usize = (1 << 20) + 8192;
-/// Bytes of a text or binary value. A value that does not fit its row is [stored in parts](crate::large).
+/// Bytes of a text or binary value. A value that does not fit its row is [stored in parts](crate::row::large).
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of a row with its large values in place, as clients read and write it.
 pub const LARGE_ROW_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX + ROW_BYTES_MAX;

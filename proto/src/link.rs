@@ -18,6 +18,10 @@
 //! message: u32 bytes of the body, u8 kind, u8 flags, 2 bytes 0, body
 //! ```
 
+pub mod direct;
+pub mod links;
+pub mod route;
+
 use std::collections::VecDeque;
 
 use crate::{

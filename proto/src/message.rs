@@ -83,7 +83,7 @@ kinds! {
     ViewOrd = 1;
 
     /// Client to TC: a [`TransactionReq`] and its operations. A commit may end with a u16 partition: the participant
-    /// that the client would ask for the outcome, which keeps the [reply](crate::reply).
+    /// that the client would ask for the outcome, which keeps the [reply](crate::operation::reply).
     TransactionReq = 10;
     /// Client to primary: request number, then a Read operation without a transaction.
     ReadReq = 11;
@@ -115,7 +115,7 @@ kinds! {
     OperationRef = 23;
     /// Primary to client: a [`ScanConf`] and its rows.
     ScanConf = 24;
-    /// TC or primary to client: a bincode [`StatusConf`], then the [reply](crate::reply) if the commit is the session's own.
+    /// TC or primary to client: a bincode [`StatusConf`], then the [reply](crate::operation::reply) if the commit is the session's own.
     StatusConf = 25;
     /// Primary to client, for an independent write: u32 request number, u64 epoch of the commit, then the result.
     WriteConf = 26;
@@ -138,7 +138,7 @@ kinds! {
     WoundOrd = 34;
     /// TC to primary: a bincode [`TransactionId`](crate::ids::TransactionId) that has ended without Prepare, or was refused.
     EndOrd = 35;
-    /// TC to primary: a bincode [`PrepareReq`], then the [reply](crate::reply), if any, that the first of its
+    /// TC to primary: a bincode [`PrepareReq`], then the [reply](crate::operation::reply), if any, that the first of its
     /// `partitions` keeps.
     PrepareReq = 36;
     /// Primary to TC: a bincode [`PrepareConf`].
@@ -150,7 +150,7 @@ kinds! {
     /// Primary to TC: a bincode [`DecideConf`].
     DecideConf = 40;
 
-    /// Primary to replica: a [`WriteSetHeader`], its images, then the [reply](crate::reply) if the partition keeps it.
+    /// Primary to replica: a [`WriteSetHeader`], its images, then the [reply](crate::operation::reply) if the partition keeps it.
     /// The flag 1 makes it a `PrepareConf` as well, for a TC that is the only other replica.
     WriteSetReq = 41;
     /// Primary to replica: a [`DecideOrd`].
@@ -165,7 +165,7 @@ kinds! {
     ReplicaStateOrd = 45;
     /// Syncing replica to primary: u16 partition, u64 the epoch up to which it has the rows.
     CopyReq = 46;
-    /// Primary to syncing replica: a bincode [`CopyBeginOrd`], then a block with the [reply](crate::reply) of each
+    /// Primary to syncing replica: a bincode [`CopyBeginOrd`], then a block with the [reply](crate::operation::reply) of each
     /// outcome; the open write sets and the rows follow.
     CopyBeginOrd = 47;
     /// Primary to syncing replica: u16 partition, a block of [`CopyRow`]s, u32 table and u64 tag of the first row that is not told

@@ -4,19 +4,19 @@
 //! operation: u8 kind, u8 flags, u16 bytes of the key, u32 table, u32 version of the schema, 16 bytes hash,
 //!            u32 bytes of the body, key, body
 //! flags:     bits 0–1: lock that a Read or LockRange takes (0 none, 1 shared, 2 exclusive); the others are 0
-//! body:      optionally a binding (crate::metadata_lock); then
+//! body:      optionally a binding (crate::operation::metadata_lock); then
 //!            nothing, or u8 parts and those that it says, in this order:
-//!            1   conditions: u32 bytes, list (crate::filter)
+//!            1   conditions: u32 bytes, list (crate::operation::filter)
 //!            2   expiry: u64
 //!            4   columns to return of the row as it was: u16 how many, 0xFFFF all; u16 each
 //!            8   likewise of the row as it becomes
 //!            16  return version and expiry of the row as it was (nothing else follows here)
 //!            32  row to put (Insert, Write): u32 bytes, body of the row (crate::row);
-//!                which rows (LockRange): u32 bytes, crate::range_lock
+//!                which rows (LockRange): u32 bytes, crate::operation::range_lock
 //!            64  assignments (Update; Write, for a row that exists): u32 bytes, assignments;
 //!                (Delete) the row moves: the next operation inserts it with these changes, so that
 //!                foreign keys act as on an update
-//!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::aggregate)
+//!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::operation::aggregate)
 //! assignment: u8 what, u16 column, value; the value of 5 and 6 is unsigned
 //!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it,
 //!            7 set if the assignments before it have changed the row,
@@ -25,18 +25,31 @@
 //!
 //! What is executed, and in which order, stands with the code that does it, in the storage crate.
 
+pub mod aggregate;
+pub mod change;
+pub mod evaluate;
+pub mod filter;
+pub mod locking_scan;
+pub mod metadata_lock;
+pub mod range_lock;
+pub mod range_write;
+pub mod reply;
+pub mod result;
+pub mod routine;
+
 use crate::{
-    aggregate::Aggregates,
-    filter::{Filter, FilterBuilder},
+    catalog::schema::Schema,
     ids::TableId,
-    key::distribution_hash,
     limits::{COLUMNS_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX},
-    metadata_lock::Binding,
+    operation::{
+        aggregate::Aggregates,
+        filter::{Filter, FilterBuilder},
+        metadata_lock::Binding,
+        range_lock::LockedRange,
+    },
     placement::KeyHash,
-    range_lock::LockedRange,
-    schema::Schema,
+    row::{key::distribution_hash, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
     wire::{Fixed, Malformed, Reader, Writer},
 };
 
@@ -44,7 +57,7 @@ use crate::{
 pub const OPERATION_HEADER: usize = 32;
 /// Bytes of an operation's body: a row, and as much again of conditions and assignments.
 pub const OPERATION_BODY_MAX: usize = 2 * ROW_BYTES_MAX;
-/// Bytes of the body of an operation that is submitted to the cluster client, which sends [large values](crate::large) in parts.
+/// Bytes of the body of an operation that is submitted to the cluster client, which sends [large values](crate::row::large) in parts.
 pub const LARGE_OPERATION_BODY_MAX: usize = LARGE_ROW_BYTES_MAX + ROW_BYTES_MAX;
 
 const LOCK_MASK: u8 = 3;
@@ -69,7 +82,7 @@ pub enum OperationKind {
     Write = 4,
     /// Deletes a row that is there.
     Delete = 5,
-    /// Locks rows, there or not, for reading: [`crate::range_lock`]. In transactions alone.
+    /// Locks rows, there or not, for reading: [`crate::operation::range_lock`]. In transactions alone.
     LockRange = 6,
 }
 
@@ -134,7 +147,7 @@ pub struct OperationRef<'a> {
 }
 
 impl<'a> OperationRef<'a> {
-    /// Reads one operation. Its key and body are only delimited: [`crate::key::check_key`] and [`BodyRef::parse`]
+    /// Reads one operation. Its key and body are only delimited: [`crate::row::key::check_key`] and [`BodyRef::parse`]
     /// look into them.
     #[inline]
     pub fn parse(reader: &mut Reader<'a>) -> Result<OperationRef<'a>, Malformed> {
@@ -611,7 +624,7 @@ impl Operation {
         self.add_assignment(SET_IF_CHANGED, column, value)
     }
 
-    /// Adds an assignment of an [encoded expression](crate::evaluate::Expressions).
+    /// Adds an assignment of an [encoded expression](crate::operation::evaluate::Expressions).
     pub fn set_computed(&mut self, column: u16, expression: &[u8]) -> &mut Operation {
         self.add_assignment(SET_COMPUTED, column, &expression.into())
     }

@@ -2,9 +2,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    filter::tests::any_filter,
-    schema::{ColumnType, tests::key_table},
-    value::{Value, tests::any_value},
+    catalog::schema::{ColumnType, tests::key_table},
+    operation::filter::tests::any_filter,
+    row::value::{Value, tests::any_value},
 };
 
 fn any_change() -> impl Strategy<Value = Change<'static>> {

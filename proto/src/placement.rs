@@ -109,7 +109,7 @@ pub fn partitions_of_groups(groups: usize, partitions: u16) -> Vec<Vec<Partition
     result
 }
 
-/// Which node group has which partitions, and so where copies of rows are ([`crate::copies`]).
+/// Which node group has which partitions, and so where copies of rows are ([`crate::catalog::copies`]).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Groups {
     /// By group, then by rank.

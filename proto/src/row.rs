@@ -1,31 +1,39 @@
 //! Rows: the same bytes in memory and on the wire.
 //!
 //! ```text
-//! key    the primary key's columns (crate::key); its length travels beside it
+//! key    the primary key's columns (crate::row::key); its length travels beside it
 //! body   null bitmap of the other columns, in column order, lowest bit first; unused bits 0; columns of the key of which it has a
-//!        sort key alone (crate::collation) are among these others
+//!        sort key alone (crate::row::collation) are among these others
 //!        the fixed-width ones, in column order, little-endian, 0 if NULL
 //!        the variable-width ones, in column order: LEB128 length and the bytes, length 0 if NULL;
-//!        with the null bit set, other bytes are a reference to a large value (crate::large)
+//!        with the null bit set, other bytes are a reference to a large value (crate::row::large)
 //! ```
 //!
 //! A row has exactly one encoding, so equal rows have equal bytes. One that was written under an older version of
-//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::schema::Column::initial_value). It
+//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::catalog::schema::Column::initial_value). It
 //! keeps the values of the columns dropped since, which are skipped.
 
 mod accessor;
+pub mod collation;
+pub mod dropped_columns;
+pub mod index;
+pub mod key;
+pub mod large;
 mod references;
 mod skeleton;
+pub mod value;
 
 use std::{borrow::Cow, ops::Range};
 
 pub use self::accessor::Accessor;
 use crate::{
-    key::{check_key, encode_key, key_column},
-    large::{IN_PARTS, Reference},
-    result::{Refusal, ResultCode},
-    schema::{ColumnType, Family, Layout, Place, Schema},
-    value::{Value, ValueRef},
+    catalog::schema::{ColumnType, Family, Layout, Place, Schema},
+    operation::result::{Refusal, ResultCode},
+    row::{
+        key::{check_key, encode_key, key_column},
+        large::{IN_PARTS, Reference},
+        value::{Value, ValueRef},
+    },
     wire::{Malformed, Reader, Writer},
 };
 

@@ -2,12 +2,12 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    ids::TableId,
-    limits::ROW_BYTES_MAX,
-    schema::{
+    catalog::schema::{
         Column, Table,
         tests::{FOLDED, column, fitting_value},
     },
+    ids::TableId,
+    limits::ROW_BYTES_MAX,
 };
 
 const TEXT: ColumnType = ColumnType::Text { max_chars: 12 };

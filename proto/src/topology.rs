@@ -19,6 +19,7 @@ const NUMBER_BITS: u32 = 44;
 /// The batches that a cluster can move in its lifetime.
 pub const SWITCHES_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
+/// The node groups and the partitions that each owns.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Topology {
     /// By ascending ID.

@@ -120,8 +120,7 @@ mod tests {
     use twofold_ports::ReservedPort;
     use twofold_proto::{
         ids::Epoch,
-        link::{HelloReply, Link, MAGIC},
-        links::Links,
+        link::{HelloReply, Link, MAGIC, links::Links},
     };
 
     use super::*;

@@ -11,8 +11,7 @@ use std::{
 
 use twofold_proto::{
     ids::Endpoint,
-    link::{FRAME_HEADER, FrameHeader, Link},
-    links::LinkId,
+    link::{FRAME_HEADER, FrameHeader, Link, links::LinkId},
 };
 
 use crate::{

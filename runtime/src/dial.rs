@@ -11,9 +11,11 @@ use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig},
     figure::Figure,
     ids::{Endpoint, NodeId, WorkerId},
-    link::Hello,
-    links::LinkId,
-    route::{Route, Routes, Watch},
+    link::{
+        Hello,
+        links::LinkId,
+        route::{Route, Routes, Watch},
+    },
     time::Time,
 };
 

@@ -15,9 +15,11 @@ use tokio::task::{coop::unconstrained, spawn_local};
 use twofold_proto::{
     access::Grant,
     ids::{Endpoint, WorkerId},
-    link::{FrameHeader, Hello, HelloReply},
-    links::{LinkEffect, LinkId, LinkInput, Linked},
-    route::WATCH_EVERY,
+    link::{
+        FrameHeader, Hello, HelloReply,
+        links::{LinkEffect, LinkId, LinkInput, Linked},
+        route::WATCH_EVERY,
+    },
     time::Time,
 };
 

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use twofold_proto::links::{Linked, Links};
+use twofold_proto::link::links::{Linked, Links};
 
 use crate::{clock::Clock, panics};
 

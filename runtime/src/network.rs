@@ -4,9 +4,11 @@ use std::{collections::BTreeMap, sync::Arc, task::Waker};
 
 use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
-    link::{Hello, HelloReply, Link},
-    links::{LinkEffect, LinkId, Linked, Links},
-    route::{Progress, Route},
+    link::{
+        Hello, HelloReply, Link,
+        links::{LinkEffect, LinkId, Linked, Links},
+        route::{Progress, Route},
+    },
     time::Time,
 };
 

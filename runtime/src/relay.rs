@@ -13,8 +13,10 @@ use tokio::{
 };
 use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
-    link::{Hello, HelloReply, PROTOCOL_VERSION},
-    route::{PROBE_TIMEOUT, Probe, RELAY_HANDICAP, Route},
+    link::{
+        Hello, HelloReply, PROTOCOL_VERSION,
+        route::{PROBE_TIMEOUT, Probe, RELAY_HANDICAP, Route},
+    },
 };
 
 use crate::{

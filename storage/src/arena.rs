@@ -131,7 +131,7 @@ impl<'a> StoredRow<'a> {
         self.bytes
     }
 
-    /// Its version: of the number only the low 32 bits; compare with [`compare_versions`](twofold_proto::evaluate::compare_versions).
+    /// Its version: of the number only the low 32 bits; compare with [`compare_versions`](twofold_proto::operation::evaluate::compare_versions).
     #[inline]
     pub fn version(&self) -> Version {
         Version { epoch: Epoch(read_u64(self.bytes, 4)), number: u64::from(read_u32(self.bytes, 12)) }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use twofold_proto::evaluate::compare_versions;
+use twofold_proto::operation::evaluate::compare_versions;
 
 use super::*;
 use crate::pages::BLOCK_PAGES;

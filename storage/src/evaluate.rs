@@ -1,18 +1,20 @@
-//! Shortcuts of [evaluation](twofold_proto::evaluate) for reads of stored rows.
+//! Shortcuts of [evaluation](twofold_proto::operation::evaluate) for reads of stored rows.
 
 use std::borrow::Borrow;
 
 use twofold_proto::{
-    evaluate::{CurrentRow, RawRow},
-    operation::{BodyRef, OperationKind, OperationRef, Projection, WHOLE_ROW_BODY},
-    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
+    catalog::schema::Schema,
+    operation::{
+        BodyRef, OperationKind, OperationRef, Projection, WHOLE_ROW_BODY,
+        evaluate::{CurrentRow, RawRow},
+        result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
+    },
     row::{Accessor, RowRef},
-    schema::Schema,
 };
 
 use crate::arena::StoredRow;
 
-/// Appends the result that [`evaluate`](twofold_proto::evaluate::evaluate) would, if the operation reads the whole row as it is stored. Otherwise returns false.
+/// Appends the result that [`evaluate`](twofold_proto::operation::evaluate::evaluate) would, if the operation reads the whole row as it is stored. Otherwise returns false.
 #[inline]
 pub fn append_whole_row(
     operation: &OperationRef<'_>,
@@ -97,13 +99,11 @@ impl<'a> From<StoredRow<'a>> for RawRow<'a> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        evaluate::evaluate,
+        catalog::schema::{Column, ColumnType, Schema, Table},
         ids::{TableId, Version},
-        operation::{Columns, Operation},
-        row::encode_row,
-        schema::{Column, ColumnType, Schema, Table},
+        operation::{Columns, Operation, evaluate::evaluate},
+        row::{encode_row, value::Value},
         time::ClusterTime,
-        value::Value,
         wire::Reader,
     };
 

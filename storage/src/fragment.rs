@@ -13,7 +13,7 @@
 //! has all its tags in one part of the range, so its entries can be far from their homes. Lookups therefore fall back to a binary
 //! search, and such an index does not shrink.
 
-use twofold_proto::{placement::KeyHash, prefetch, schema::Schema};
+use twofold_proto::{catalog::schema::Schema, placement::KeyHash, prefetch};
 
 use crate::arena::{Arena, RowId};
 

@@ -2,11 +2,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Table},
     ids::{TableId, Version},
-    key::encode_key,
-    schema::{Column, ColumnType, Table},
+    row::{key::encode_key, value::Value},
     time::ClusterTime,
-    value::Value,
 };
 
 use super::*;

@@ -12,9 +12,9 @@ mod term;
 use std::{cell::Cell, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use twofold_proto::{
+    catalog::schema::{IndexState, Schema},
     ids::{Epoch, PartitionId},
     row::RowRef,
-    schema::{IndexState, Schema},
     search::{SearchIndex, centroids},
 };
 

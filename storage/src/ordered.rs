@@ -1,4 +1,4 @@
-//! Ordered indexes: of a table's rows in one worker, by the bytes of [`twofold_proto::index`].
+//! Ordered indexes: of a table's rows in one worker, by the bytes of [`twofold_proto::row::index`].
 //!
 //! An index is a B+ tree: leaves of many entries, each eight bytes of its key and where the row is, and above them the standard
 //! library's tree of the leaves' lower bounds. Keys are not kept: where those bytes do not tell, they are made from the row. So an
@@ -12,10 +12,12 @@
 use std::{cell::Cell, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     ids::{Epoch, PartitionId},
-    index::{EntryRange, encode_entry},
-    row::RowRef,
-    schema::{Index, Schema},
+    row::{
+        RowRef,
+        index::{EntryRange, encode_entry},
+    },
 };
 
 use crate::{

@@ -4,14 +4,15 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use proptest::prelude::*;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, IndexState, Table},
     ids::{Epoch, IndexId, TableId, Version},
     message::Image,
-    operation::{BodyRef, Projection},
-    result::ResultRef,
-    row::encode_row,
-    schema::{Column, ColumnType, IndexState, Table},
+    operation::{BodyRef, Projection, result::ResultRef},
+    row::{
+        encode_row,
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::Reader,
 };
 

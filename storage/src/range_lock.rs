@@ -9,10 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::schema::Schema,
     ids::{IndexId, PartitionId, TableId},
-    index::{EntryRange, encode_entry},
-    row::RowRef,
-    schema::Schema,
+    row::{
+        RowRef,
+        index::{EntryRange, encode_entry},
+    },
 };
 
 use crate::lock::{Age, Owner, Woken};
@@ -402,10 +404,9 @@ mod tests {
     use std::ops::Bound;
 
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Index, Table},
         ids::TransactionId,
-        row::encode_row,
-        schema::{Column, ColumnType, Index, Table},
-        value::ValueRef,
+        row::{encode_row, value::ValueRef},
     };
 
     use super::*;

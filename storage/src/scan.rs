@@ -1,20 +1,24 @@
-//! What a step of a scan makes of the rows that it goes through: it gives them out, or groups of them (`twofold_proto::aggregate`).
+//! What a step of a scan makes of the rows that it goes through: it gives them out, or groups of them (`twofold_proto::operation::aggregate`).
 
 mod compiled;
 
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    aggregate::Aggregate,
-    evaluate::{CurrentRow, append_deferred, append_scanned, holds},
+    catalog::schema::Schema,
     ids::PartitionId,
     limits::ROW_BYTES_MAX,
-    operation::{BodyRef, OperationKind, Projection},
-    result::{Refusal, ResultCode, ResultHead, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
+    operation::{
+        BodyRef, OperationKind, Projection,
+        aggregate::Aggregate,
+        evaluate::{CurrentRow, append_deferred, append_scanned, holds},
+        result::{Refusal, ResultCode, ResultHead, ReturnedRow},
+    },
+    row::{
+        RowRef,
+        value::{ValueRef, wide_bytes, wide_number},
+    },
     time::ClusterTime,
-    value::{ValueRef, wide_bytes, wide_number},
     wire::{Malformed, Writer, put_block_with},
 };
 
@@ -387,12 +391,10 @@ impl Total {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        aggregate::Aggregates,
-        collation::Collation,
+        catalog::schema::{Column, ColumnType, Schema, Table},
         ids::{TableId, Version},
-        row::encode_row,
-        schema::{Column, ColumnType, Schema, Table},
-        value::Value,
+        operation::aggregate::Aggregates,
+        row::{collation::Collation, encode_row, value::Value},
         wire::Reader,
     };
 
@@ -455,9 +457,11 @@ mod tests {
         let count = taken.end(false);
         let (mut reader, mut groups) = (Reader::new(&out, "groups"), Vec::new());
         while !reader.is_empty() {
-            let result =
-                twofold_proto::result::ResultRef::parse(&mut Reader::new(reader.block().unwrap(), "group"))
-                    .unwrap();
+            let result = twofold_proto::operation::result::ResultRef::parse(&mut Reader::new(
+                reader.block().unwrap(),
+                "group",
+            ))
+            .unwrap();
             groups.push(result.before.unwrap().values().map(|value| value.unwrap().into_owned()).collect());
         }
         assert_eq!(groups.len(), count as usize);

@@ -5,13 +5,13 @@ use std::{cmp::Ordering, collections::BTreeSet, sync::Arc};
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    evaluate::compare_versions,
+    catalog::schema::Schema,
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
-    index::EntryRange,
     message::{CopyRow, FragmentReport, Image, IndexReport},
+    operation::evaluate::compare_versions,
     placement::KeyHash,
     prefetch,
-    schema::Schema,
+    row::index::EntryRange,
     time::ClusterTime,
 };
 
@@ -906,12 +906,10 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Table},
         ids::Epoch,
-        operation::{BodyRef, Projection},
-        result::ResultCode,
-        row::encode_row,
-        schema::{Column, ColumnType, Table},
-        value::ValueRef,
+        operation::{BodyRef, Projection, result::ResultCode},
+        row::{encode_row, value::ValueRef},
     };
 
     use super::*;

@@ -11,10 +11,10 @@ use std::{
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    evaluate::CurrentRow,
+    catalog::schema::Schema,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet},
-    index::encode_entry,
-    schema::Schema,
+    operation::evaluate::CurrentRow,
+    row::index::encode_entry,
 };
 
 use crate::{

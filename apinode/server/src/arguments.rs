@@ -64,7 +64,7 @@ pub struct Arguments {
 
     /// The master that this node names as a Sentinel: shared (the same on all nodes, preferably a combined one) or own (itself)
     #[arg(long, env = "TWOFOLD_REDIS_SENTINEL_MASTER", value_name = "CHOICE", default_value = "shared")]
-    pub redis_sentinel_master: twofold_apinode_server::redis::MasterChoice,
+    pub redis_sentinel_master: twofold_apinode_redis::MasterChoice,
 
     /// Version of Redis that HELLO and INFO report instead of 7.0.15, for libraries that check it
     #[arg(long, env = "TWOFOLD_REDIS_REPORTED_VERSION", value_name = "X.Y.Z", value_parser = redis_version)]

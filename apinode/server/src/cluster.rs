@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time;
-use twofold_apinode::memcached::item;
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, CatalogVersion, Request};
+use twofold_memcached::item;
 use twofold_proto::{
     error::{Error, ErrorCode},
     message::CatalogChange,

@@ -15,17 +15,15 @@ use tokio::{
     task::spawn_local,
     time,
 };
-use twofold_apinode_server::{
-    access::Access,
-    auth::{self, Authenticator},
-    certificate::Certificate,
-    cluster, durations, grpc, heartbeat,
-    http::Server as HttpServer,
-    limits, memcached, memory as accounts,
+use twofold_apinode_common::{
+    auth::{self, Authenticator, access::Access, certificate::Certificate, limits},
+    durations, memory as accounts,
     monitor::Monitor,
-    redis, replication, sql,
-    triggers::Triggers,
-    web::Web,
+};
+use twofold_apinode_mysql::{self as sql, triggers::Triggers};
+use twofold_apinode_redis as redis;
+use twofold_apinode_server::{
+    cluster, grpc, heartbeat, http::Server as HttpServer, memcached, replication, web::Web,
 };
 use twofold_client_driver::{
     admission::Admission,

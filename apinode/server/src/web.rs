@@ -12,6 +12,8 @@ use std::{
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::codegen::http::{self, Method, Response, StatusCode};
+use twofold_apinode_common::auth::lock;
+use twofold_apinode_mysql as sql;
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Inspected, Request};
 use twofold_expr::{types::SqlType, value::Datum};
@@ -27,8 +29,6 @@ use twofold_sql_bind::system::{
     table_usage,
 };
 use twofold_sql_syntax::{digest::digest_text, parse};
-
-use crate::{auth::lock, sql};
 
 /// A node whose threads do not all respond within this time is unhealthy.
 const RESPONSE_TIME: Duration = Duration::from_secs(5);

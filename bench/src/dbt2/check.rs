@@ -288,7 +288,7 @@ impl Found {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{random::Random, value::Value};
+    use twofold_proto::{random::Random, row::value::Value};
 
     use super::*;
     use crate::dbt2::{

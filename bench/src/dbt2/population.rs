@@ -1,6 +1,6 @@
 //! What a load puts: clause 4.3.3.
 
-use twofold_proto::{random::Random, value::Value};
+use twofold_proto::{random::Random, row::value::Value};
 
 use super::{
     random::{Constants, data, digits, last_name, percent, text},

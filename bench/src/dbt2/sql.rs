@@ -8,7 +8,7 @@ use mysql_async::{
 };
 use tokio::time::timeout;
 use twofold_expr::types::SqlType;
-use twofold_proto::{config::Address, value::Value};
+use twofold_proto::{config::Address, row::value::Value};
 
 use super::{
     driver::{Database, Numbers, Session, Target},

@@ -9,16 +9,17 @@ use std::{
 
 use twofold_proto::{
     Durability,
+    catalog::schema::{Column, ColumnType, Schema, Table},
     error::{ErrorClass, ErrorCode},
     failure::Failure,
-    filter::Comparison,
     ids::TableId,
-    operation::{Change, Columns, Operation, OperationKind, OperationRef},
-    result::{ResultCode, ResultRef, ReturnedRow},
-    row::{RowRef, encode_row},
-    schema::{Column, ColumnType, Schema, Table},
+    operation::{
+        Change, Columns, Operation, OperationKind, OperationRef,
+        filter::Comparison,
+        result::{ResultCode, ResultRef, ReturnedRow},
+    },
+    row::{RowRef, encode_row, value::ValueRef},
     time::{Duration, Time},
-    value::ValueRef,
     wire::Reader,
 };
 

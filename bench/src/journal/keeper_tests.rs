@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    result::ResultHead,
+    operation::result::ResultHead,
 };
 
 use super::*;

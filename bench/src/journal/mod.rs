@@ -16,7 +16,7 @@ use clap::Args;
 use serde::Serialize;
 use twofold_client::embed::Thread;
 use twofold_client_driver::find::wall_clock_offset;
-use twofold_proto::{message::Catalog, schema::Schema, time::Time};
+use twofold_proto::{catalog::schema::Schema, message::Catalog, time::Time};
 use twofold_runtime::{Clock, clock};
 
 use crate::{

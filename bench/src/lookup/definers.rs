@@ -288,9 +288,9 @@ mod tests {
     use std::sync::mpsc::{Receiver, channel};
 
     use twofold_proto::{
+        catalog::schema::Schema,
         error::Error,
-        result::{ResultCode, ResultHead},
-        schema::Schema,
+        operation::result::{ResultCode, ResultHead},
         time::Duration,
     };
 

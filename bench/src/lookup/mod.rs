@@ -20,7 +20,7 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use serde::Serialize;
 use twofold_client::embed::Thread;
-use twofold_proto::{message::Catalog, random::Random, schema::Schema, time::Time};
+use twofold_proto::{catalog::schema::Schema, message::Catalog, random::Random, time::Time};
 use twofold_runtime::{Clock, clock};
 
 use crate::{

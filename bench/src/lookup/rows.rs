@@ -2,15 +2,14 @@
 
 use twofold_client::{Error, Operation, Outcome};
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     ids::TableId,
     operation::{
         Assignment, Assignments, BodyRef, Change, LockMode, OperationKind, OperationRef, Projection,
+        result::{ResultCode, ResultRef, ReturnedRow},
     },
     placement::KeyHash,
-    result::{ResultCode, ResultRef, ReturnedRow},
-    row::encode_body,
-    schema::{Column, ColumnType, Schema, Table},
-    value::ValueRef,
+    row::{encode_body, value::ValueRef},
     wire::Reader,
 };
 
@@ -250,7 +249,7 @@ fn row(schema: &Schema, columns: usize) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{result::ResultHead, row::check_row};
+    use twofold_proto::{operation::result::ResultHead, row::check_row};
 
     use super::*;
 

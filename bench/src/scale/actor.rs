@@ -28,7 +28,7 @@ use twofold_datanode::{
 use twofold_mgmnode::node::{self as management, ManagementNode};
 use twofold_proto::{
     ids::WorkerId,
-    links::{LinkEffect, LinkInput, Linked, Links},
+    link::links::{LinkEffect, LinkInput, Linked, Links},
     machine::Machine,
     time::Time,
 };

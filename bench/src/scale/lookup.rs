@@ -3,7 +3,7 @@
 use std::sync::mpsc::channel;
 
 use twofold_client::NewTable;
-use twofold_proto::{Durability, random::Random, schema::Schema, time::Duration};
+use twofold_proto::{Durability, catalog::schema::Schema, random::Random, time::Duration};
 
 use super::{Load, Measured, Series, Size, actor::Said, cluster::Cluster, costs};
 use crate::{

@@ -10,20 +10,19 @@ use std::{
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Operations, RangeStep, Request, Results};
 use twofold_proto::{
-    catalog::{IndexDef, IndexMethod, TableDef},
-    global_index::{self, Equality},
+    catalog::{
+        IndexDef, IndexMethod, TableDef,
+        global_index::{self, Equality},
+        schema::{Column, ColumnType, Index, Schema, Table},
+        unique::named_row,
+    },
     ids::PartitionId,
-    index::EntryRange,
     limits::PARTITIONS,
     message::CatalogChange,
-    operation::{BodyRef, Columns, Operation, OperationKind, Projection},
+    operation::{BodyRef, Columns, Operation, OperationKind, Projection, result::ResultRef},
     random::Random,
-    result::ResultRef,
-    row::encode_row,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    row::{encode_row, index::EntryRange, value::ValueRef},
     time::Duration,
-    unique::named_row,
-    value::ValueRef,
     wire::Reader,
 };
 

@@ -15,8 +15,10 @@ use twofold_datanode::{
 };
 use twofold_proto::{
     ids::Endpoint,
-    link::{FRAME_HEADER, FrameHeader, HelloReply, Message, Messages},
-    links::{LinkEffect, LinkId, LinkInput},
+    link::{
+        FRAME_HEADER, FrameHeader, HelloReply, Message, Messages,
+        links::{LinkEffect, LinkId, LinkInput},
+    },
     message::Kind,
     random::Random,
     time::{Duration, Time},

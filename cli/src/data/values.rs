@@ -12,7 +12,7 @@ use twofold_expr::{
 use twofold_grpc::v1::{ColumnDefinition, ColumnType, TableDefinition, Value, value::Kind};
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use crate::client::Failure;
@@ -89,7 +89,7 @@ pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
 
 /// A column of a described table, with its type in SQL.
 fn declared(column: &ColumnDefinition) -> (ColumnDef, SqlType) {
-    use twofold_proto::schema::ColumnType as Stored;
+    use twofold_proto::catalog::schema::ColumnType as Stored;
     let stored = match column.r#type() {
         ColumnType::Date => Stored::Date,
         ColumnType::Datetime => Stored::DateTime,

@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::{Map, Value, json};
 use twofold_mgmnode::{config, status};
-use twofold_proto::{config::ClusterConfig, sql_profile::SqlSettings};
+use twofold_proto::{catalog::sql_profile::SqlSettings, config::ClusterConfig};
 use twofold_runtime::Credentials;
 
 use crate::{certs, client::Failure, connect};

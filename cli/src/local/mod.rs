@@ -48,7 +48,7 @@ enum Command {
         shape: Shape,
         /// Isolation level and lock waits of SQL: `innodb` or `twofold`. Changes the setting of an existing cluster [default: innodb]
         #[arg(long, value_name = "PROFILE", value_parser = twofold_mgmnode::config::parse_profile)]
-        sql_profile: Option<twofold_proto::sql_profile::SqlProfile>,
+        sql_profile: Option<twofold_proto::catalog::sql_profile::SqlProfile>,
         /// Run the first API node inside the first data node of each group, for reads without a network hop. By default, a further
         /// API node runs separately, for failover
         #[arg(long)]

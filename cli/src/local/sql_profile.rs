@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twofold_grpc::management::{GetConfigRequest, SetConfigRequest};
 use twofold_mgmnode::config;
-use twofold_proto::{config::ClusterConfig, sql_profile::SqlProfile};
+use twofold_proto::{catalog::sql_profile::SqlProfile, config::ClusterConfig};
 
 use crate::client::{Client, Failure};
 

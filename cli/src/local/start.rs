@@ -14,10 +14,10 @@ use tokio::{net::TcpSocket, time::sleep};
 use twofold_grpc::{management::ShowResponse, show};
 use twofold_mgmnode::status;
 use twofold_proto::{
+    catalog::sql_profile::SqlProfile,
     config::{ClusterConfig, NodeKind},
     error::ErrorCode,
     ids::NodeId,
-    sql_profile::SqlProfile,
 };
 use twofold_runtime::memory::{LIMIT_VARIABLE, limit, sizing::MIB};
 

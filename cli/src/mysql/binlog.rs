@@ -4,7 +4,7 @@ use clap::Subcommand;
 use serde_json::json;
 use twofold_client_driver::handle::Handle;
 use twofold_mysql::{Error, Result, log};
-use twofold_proto::{mysql_replication::LogPoint, way_back::Databases};
+use twofold_proto::catalog::{mysql_replication::LogPoint, way_back::Databases};
 use twofold_runtime::memory::parse_size;
 
 const RETENTION_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 40;

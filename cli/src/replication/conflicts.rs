@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Map, Value as Json};
 use twofold_client::{Cluster, Condition, Error, Row};
 use twofold_grpc::show::aligned;
-use twofold_proto::{filter::Comparison, time::ClusterTime, value::Value};
+use twofold_proto::{operation::filter::Comparison, row::value::Value, time::ClusterTime};
 use twofold_stream::replication::conflicts::CONFLICTS_TABLE;
 
 use super::utc;

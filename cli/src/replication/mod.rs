@@ -11,8 +11,8 @@ use twofold_backup::time::format as utc;
 use twofold_client::Cluster;
 use twofold_encryption::Keys;
 use twofold_proto::{
+    catalog::replication::SITES_MAX,
     error::{Error, ErrorCode},
-    replication::SITES_MAX,
 };
 use twofold_stream::replication::{
     Mode, admin,

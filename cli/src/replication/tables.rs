@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    constraint::split_name,
+    catalog::constraint::split_name,
     error::{Error, counted},
 };
 use twofold_stream::{host, replication::admin};

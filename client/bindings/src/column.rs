@@ -15,8 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::{Datum, split_number},
 };
-use twofold_proto::catalog::ColumnDef;
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::{ColumnDef, schema::Schema};
 
 use crate::{Error, Result};
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use twofold_proto::{
-    catalog::TableDef, collation::Collation, constraint::split_name, format::ClusterVersion,
+    catalog::{TableDef, constraint::split_name},
+    format::ClusterVersion,
+    row::collation::Collation,
 };
 
 /// The databases that have such columns, each with the number of tables that do.
@@ -59,7 +61,7 @@ fn database_of(table: &TableDef) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{catalog::ColumnDef, schema::ColumnType};
+    use twofold_proto::catalog::{ColumnDef, schema::ColumnType};
 
     use super::*;
 

@@ -11,7 +11,6 @@ use twofold_proto::{
     config::ClusterConfig,
     failure::{Failure, TransactionToken},
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
-    index::EntryRange,
     message::{
         Catalog, CatalogChange, Optimistic, QueryConf, QueryReq, QueryTarget, Report, Status, StreamReply,
         StreamRequest, Subject, TransactionState, WhenLocked,
@@ -19,6 +18,7 @@ use twofold_proto::{
     operation::{Operation, OperationRef},
     partition_set::PartitionSet,
     placement::KeyHash,
+    row::index::EntryRange,
     time::Duration,
     view::View,
     wire::Reader,

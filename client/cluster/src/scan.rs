@@ -1,14 +1,16 @@
 //! The ranges, locks and programs of ordered scans.
 
 use twofold_proto::{
-    aggregate::{Aggregate, Aggregates},
-    filter::FilterBuilder,
+    catalog::schema::Schema,
     ids::{IndexId, PartitionId},
-    index::EntryRange,
-    operation::{BodyRef, Operation, Projection},
+    operation::{
+        BodyRef, Operation, Projection,
+        aggregate::{Aggregate, Aggregates},
+        filter::FilterBuilder,
+        range_lock::LockedRange,
+    },
     placement::KeyHash,
-    range_lock::LockedRange,
-    schema::Schema,
+    row::index::EntryRange,
 };
 
 /// What a scan by index goes through.
@@ -40,7 +42,7 @@ pub fn locks(schema: &Schema, ranges: Option<&Ranges>) -> Vec<Operation> {
 }
 
 /// What a scan returns of the rows for which the filter holds: these columns. With aggregates, groups of rows that are the same in them
-/// ([`twofold_proto::aggregate`]): each step its own.
+/// ([`twofold_proto::operation::aggregate`]): each step its own.
 pub fn program(columns: &[u16], filter: &FilterBuilder, aggregates: Option<&[Aggregate]>) -> Vec<u8> {
     let list: Vec<u8> = columns.iter().flat_map(|index| index.to_le_bytes()).collect();
     let aggregates = aggregates.map(|aggregates| {

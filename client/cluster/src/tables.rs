@@ -4,18 +4,20 @@ use std::{ops::Bound, sync::Arc};
 
 use imbl::OrdMap;
 use twofold_proto::{
-    catalog::Definitions,
+    catalog::{
+        Definitions,
+        mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
+        schema::Schema,
+        sql_profile::{SQL_SETTINGS_TABLE, SqlSettings},
+        sql_view::SqlView,
+        stored_program::{ProgramKey, StoredProgram},
+        way_back::WAY_BACK_TABLE,
+    },
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     message::Catalog,
-    mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, TARGETS_TABLE},
-    schema::Schema,
-    sql_profile::{SQL_SETTINGS_TABLE, SqlSettings},
-    sql_view::SqlView,
-    stored_program::{ProgramKey, StoredProgram},
-    way_back::WAY_BACK_TABLE,
 };
 
 use crate::{contracting::ContractingDatabases, request::CatalogVersion};
@@ -207,7 +209,7 @@ impl Tables {
         self.definitions.triggers(table)
     }
 
-    /// All tables that are not [hidden](twofold_proto::hidden), by ascending name.
+    /// All tables that are not [hidden](twofold_proto::catalog::hidden), by ascending name.
     pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
         self.by_name.values().filter(|schema| !schema.is_hidden())
     }
@@ -225,12 +227,12 @@ impl Tables {
         self.by_name.get(&*self.definitions.table_by_id(id)?.name)
     }
 
-    /// The names of all tables that are not [hidden](twofold_proto::hidden), ascending.
+    /// The names of all tables that are not [hidden](twofold_proto::catalog::hidden), ascending.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.schemas().map(|schema| &*schema.name)
     }
 
-    /// The names of the [hidden](twofold_proto::hidden) tables, ascending.
+    /// The names of the [hidden](twofold_proto::catalog::hidden) tables, ascending.
     pub fn hidden_names(&self) -> impl Iterator<Item = &str> {
         self.by_name.values().filter(|schema| schema.is_hidden()).map(|schema| &*schema.name)
     }

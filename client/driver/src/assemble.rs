@@ -7,21 +7,25 @@ use twofold_cluster_client::{client::LARGE_REQUEST_BYTES_MAX, request::Operation
 use twofold_expr::domain;
 use twofold_expr::expression::json::without_false_decimals;
 use twofold_proto::{
-    catalog::{DeclaredType, Purpose},
+    catalog::{
+        DeclaredType, Purpose,
+        schema::{Column, Index, Schema, Table},
+    },
     error::{Error, ErrorCode, counted},
     failure::Failure,
-    filter::{Comparison, FilterBuilder},
-    key::{encode_key, hash_distribution_key},
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    metadata_lock::NameCheck,
     operation::{
         Assignment, Change, Columns, LockMode, Operation, OperationKind, OperationRef, WHOLE_ROW_BODY,
+        filter::{Comparison, FilterBuilder},
+        metadata_lock::NameCheck,
+        result::{Refusal, ResultCode},
     },
     placement::KeyHash,
-    result::{Refusal, ResultCode},
-    row::encode_row,
-    schema::{Column, Index, Schema, Table},
-    value::ValueRef,
+    row::{
+        encode_row,
+        key::{encode_key, hash_distribution_key},
+        value::ValueRef,
+    },
 };
 
 use crate::{

@@ -15,8 +15,8 @@ use twofold_cluster_client::{
 use twofold_proto::{
     catalog::Definitions,
     config::ClusterConfig,
-    direct::LocalWorkers,
     ids::{Endpoint, TransactionId},
+    link::direct::LocalWorkers,
     message::Life,
     time::Time,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_proto::{error::Error, operation::OperationKind, schema::Schema};
+use twofold_proto::{catalog::schema::Schema, error::Error, operation::OperationKind};
 
 use crate::{assemble::Assembly, hashing};
 
@@ -63,9 +63,9 @@ fn whole_row(schema: &Arc<Schema>, key: Vec<u8>) -> Result<Box<Assembly>, Error>
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Table},
         ids::TableId,
-        schema::{Column, ColumnType, Table},
-        value::ValueRef,
+        row::value::ValueRef,
     };
 
     use super::*;

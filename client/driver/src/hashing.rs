@@ -3,9 +3,9 @@
 use std::{ops::Range, sync::LazyLock};
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     operation::{LockMode, OPERATION_HEADER, Operation, OperationKind},
     placement::KeyHash,
-    schema::{Column, ColumnType, Schema, Table},
 };
 
 /// The hash in an encoded operation. Only the length of the body follows it in the header.
@@ -72,7 +72,7 @@ impl Unhashed {
 mod tests {
     use std::sync::Arc;
 
-    use twofold_proto::{catalog::ColumnDef, ids::TableId, value::ValueRef};
+    use twofold_proto::{catalog::ColumnDef, ids::TableId, row::value::ValueRef};
 
     use super::*;
     use crate::assemble::{self, Assembled, Assembly};

@@ -14,13 +14,15 @@ use twofold_cluster_client::{
     scan::Ranges,
 };
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::{self, ErrorCode},
     failure::Failure,
     ids::{IndexId, PartitionId},
-    index::EntryRange,
     message::changes_through,
-    schema::{Index, Schema},
-    value::{Value, ValueRef},
+    row::{
+        index::EntryRange,
+        value::{Value, ValueRef},
+    },
 };
 
 use crate::{
@@ -323,7 +325,7 @@ impl ByIndex {
             error::Error::new(ErrorCode::BadColumn, text)
         };
         let index = found.ok_or_else(missing)?;
-        if twofold_proto::index::truncation(schema, index).is_some() {
+        if twofold_proto::row::index::truncation(schema, index).is_some() {
             let text = format!("index `{}` has only prefixes of long values; search it with SQL", index.name);
             return Err(error::Error::new(ErrorCode::NotSupported, text));
         }

@@ -7,7 +7,11 @@ use twofold_cluster_client::{
     request::CatalogVersion,
     tables::{Awaited, Tables},
 };
-use twofold_proto::{catalog::Definitions, config::MemcachedPrefix, error::Error, schema::Schema};
+use twofold_proto::{
+    catalog::{Definitions, schema::Schema},
+    config::MemcachedPrefix,
+    error::Error,
+};
 
 /// The tables that all threads of the process know: whoever learns of a newer catalog publishes it to all.
 #[derive(Clone, Debug, Default)]

@@ -10,11 +10,11 @@ use twofold_cluster_client::{
     tables::{Tables, table_replaced},
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     operation::OperationRef,
-    schema::Schema,
 };
 
 use crate::{

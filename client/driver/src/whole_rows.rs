@@ -3,7 +3,9 @@
 //! The [`Shape`] of such a read lists no columns. Its result lacks the primary key, which comes from the request.
 
 use twofold_proto::{
-    operation::OperationKind, result::ReturnedRow, row::RowRef, schema::Schema, value::ValueRef,
+    catalog::schema::Schema,
+    operation::{OperationKind, result::ReturnedRow},
+    row::{RowRef, value::ValueRef},
     wire::Malformed,
 };
 

@@ -12,18 +12,18 @@ use twofold_cluster_client::{
     request::{Operations, Results},
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{self, ErrorCode},
     failure::Failure,
     ids::TableId,
-    key::distribution_hash,
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    metadata_lock::NameCheck,
-    operation::{BodyRef, LockMode, OPERATION_HEADER, OperationKind, OperationRef, Projection},
+    operation::{
+        BodyRef, LockMode, OPERATION_HEADER, OperationKind, OperationRef, Projection,
+        metadata_lock::NameCheck,
+        result::{Refusal, ResultCode, ResultRef, ReturnedRow},
+    },
     placement::KeyHash,
-    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
-    value::ValueRef,
+    row::{RowRef, key::distribution_hash, value::ValueRef},
     wire::Reader,
 };
 

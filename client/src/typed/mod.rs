@@ -14,13 +14,13 @@ use twofold_client_driver::{
 };
 use twofold_expr::domain;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{self, ErrorCode},
-    key::IntegerKey,
-    operation::OperationKind,
-    result::{Refusal, ResultCode},
-    row::{RowRef, encode_columns_with, integer_offset},
-    schema::Schema,
-    value::ValueRef,
+    operation::{
+        OperationKind,
+        result::{Refusal, ResultCode},
+    },
+    row::{RowRef, encode_columns_with, integer_offset, key::IntegerKey, value::ValueRef},
 };
 
 use self::window::WindowLayout;

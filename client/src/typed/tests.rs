@@ -5,10 +5,10 @@ use std::sync::Arc;
 use twofold_client_driver::assemble::Assembled;
 use twofold_cluster_client::request::{Answer, Results};
 use twofold_proto::{
+    catalog::schema::{self, Schema},
     ids::TableId,
-    result::{ResultCode, ResultHead, ReturnedRow},
+    operation::result::{ResultCode, ResultHead, ReturnedRow},
     row::encode_row,
-    schema::{self, Schema},
 };
 
 use crate::{

@@ -1,8 +1,8 @@
 //! Decodes the integer fields of a batch's rows from a [`Window`].
 
 use twofold_proto::{
+    catalog::schema::Schema,
     row::{Accessor, RowRef},
-    schema::Schema,
 };
 
 use crate::record::{FieldType, INDIRECT, WINDOW_OFFSETS, Window};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
-    direct::{Attempt, DirectRead, LocalWorkers},
     ids::WorkerId,
+    link::direct::{Attempt, DirectRead, LocalWorkers},
 };
 use twofold_runtime::{Clock, latch::Latch};
 

@@ -15,8 +15,10 @@ use twofold_ports::ReservedPort;
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
-    link::{HelloReply, Messages, Received},
-    links::{LinkEffect, LinkInput, Linked, Links},
+    link::{
+        HelloReply, Messages, Received,
+        links::{LinkEffect, LinkInput, Linked, Links},
+    },
     machine::Machine,
     message::{Catalog, GoneOrd, Kind, Life, ReportOrd, control},
     time::Time,

@@ -32,7 +32,7 @@ use twofold_proto::{
     figure::Figure,
     format::ClusterVersion,
     ids::{Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     machine::Machine,
     message::{Catalog, StreamResult},
     time::{ClusterTime, Duration, Time},

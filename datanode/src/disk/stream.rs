@@ -7,7 +7,7 @@ use std::{collections::VecDeque, ops::Range};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Image, LogPage, LogRead, LoggedCommit, StreamReply, StreamResult},
     time::ClusterTime,
     wire::{Malformed, Reader},

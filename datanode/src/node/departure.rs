@@ -4,7 +4,7 @@ use twofold_proto::{
     error::ErrorCode,
     ids::Epoch,
     limits::DATA_NODES_MAX,
-    links::LinkId,
+    link::links::LinkId,
     message::{GoneOrd, Kind, Life, StopOrd},
     time::Time,
     view::MemberState,

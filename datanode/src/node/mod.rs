@@ -36,7 +36,7 @@ use twofold_proto::{
     config::ClusterConfig,
     figure::Figure,
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Life, ReportOrd},
     time::{Duration, Time},

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     ids::{Epoch, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     load::Load,
     message::{Awaiting, Kind, StepOrd, Usage, put_control},
 };

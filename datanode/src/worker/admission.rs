@@ -3,7 +3,7 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     limits::CLIENT_LINK_BYTES_MAX,
-    links::LinkId,
+    link::links::LinkId,
 };
 
 use super::{Worker, context::check_statement_bytes};

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TransactionId},
-    link::{FrameHeader, Hello, HelloReply, Message, Messages, Received},
-    links::{LinkEffect, LinkId, LinkInput},
+    link::{
+        FrameHeader, Hello, HelloReply, Message, Messages, Received,
+        links::{LinkEffect, LinkId, LinkInput},
+    },
     message::{self, Coordinator, Kind, LockOptions},
     time::Duration,
     view::View,

@@ -8,11 +8,9 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 use twofold_proto::{
     ids::TableId,
-    link::{Message, Messages},
-    links::LinkId,
+    link::{Message, Messages, links::LinkId},
     message::{IndependentWrite, Kind, LockOptions},
-    metadata_lock::Binding,
-    operation::{LockMode, OperationKind, OperationRef},
+    operation::{LockMode, OperationKind, OperationRef, metadata_lock::Binding},
     wire::{Malformed, Reader},
 };
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};

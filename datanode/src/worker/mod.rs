@@ -55,8 +55,10 @@ use twofold_proto::{
     error::Error,
     figure::Figure,
     ids::{Endpoint, Incarnation, PartitionId},
-    link::Hello,
-    links::{LinkEffect, LinkInput, Linked, Links},
+    link::{
+        Hello,
+        links::{LinkEffect, LinkInput, Linked, Links},
+    },
     machine::Machine,
     time::Time,
     view::View,

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     ids::TransactionId,
-    links::LinkId,
+    link::links::LinkId,
     message::{self, Coordinator, Kind},
 };
 use twofold_storage::lock::LockId;

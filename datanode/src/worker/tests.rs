@@ -6,23 +6,29 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     config::{Address, ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
     ids::{Endpoint, Epoch, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber, WorkerId},
-    link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages, PROTOCOL_VERSION},
-    links::{LinkEffect, LinkId, LinkInput, Linked},
+    link::{
+        FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages, PROTOCOL_VERSION,
+        links::{LinkEffect, LinkId, LinkInput, Linked},
+    },
     machine::Machine,
     message::{
         BEGIN, COMMIT, Catalog, Coordinator, IndependentWrite, Kind, Life, Outcome, Status, StatusConf,
         StatusReq, TransactionReq, control, control_with_tail, operation_ref, put_control,
     },
-    operation::{Change, Columns, LockMode, Operation, OperationKind},
+    operation::{
+        Change, Columns, LockMode, Operation, OperationKind,
+        result::{ResultCode, ResultRef},
+    },
     placement::PartitionMap,
-    result::{ResultCode, ResultRef},
-    row::encode_row,
-    schema::{Column, ColumnType, Schema, Table},
+    row::{
+        encode_row,
+        value::{Value, ValueRef},
+    },
     time::{ClusterTime, Time},
-    value::{Value, ValueRef},
     view::{Member, MemberState, View},
     wire::{Reader, Writer},
 };

@@ -25,10 +25,10 @@ use twofold_grpc::{
 };
 use twofold_mgmnode::{config, node::ManagementNode};
 use twofold_proto::{
+    catalog::sql_profile::SqlSettings,
     config::{Address, ClusterConfig, ManagementNodeConfig},
     error::ErrorCode,
     ids::{NodeId, WorkerId},
-    sql_profile::SqlSettings,
 };
 use twofold_runtime::{
     Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics,

@@ -1,8 +1,8 @@
 //! The setting `sql_profile`, which is not part of a [`ClusterConfig`].
 
 use twofold_proto::{
+    catalog::sql_profile::{SqlProfile, SqlSettings},
     config::ClusterConfig,
-    sql_profile::{SqlProfile, SqlSettings},
 };
 
 use super::{Reader, Section, cluster_settings, shown, write_cluster, write_nodes};

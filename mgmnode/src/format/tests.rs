@@ -4,13 +4,12 @@ use std::fmt::Debug;
 
 use minicbor::{Decode, Encode};
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{Column, ColumnType, Index, IndexState, Table},
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
     message::{Catalog, CatalogChange, FailedBuild},
-    schema::{Column, ColumnType, Index, IndexState, Table},
-    value::Value,
+    row::{collation::Collation, value::Value},
     view::{Cut, Leases, Member, MemberState, PastView, View},
 };
 

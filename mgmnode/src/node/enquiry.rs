@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use twofold_proto::{
     config::ClusterConfig,
     ids::{Endpoint, Incarnation, NodeId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, control},
     time::{Duration, Time},
     wire::Malformed,

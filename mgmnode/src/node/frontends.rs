@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{NodeId, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     message::Life,
     time::Time,
 };

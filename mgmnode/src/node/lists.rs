@@ -9,7 +9,7 @@ use twofold_proto::{
     config::{Address, CertificateId, ClusterConfig},
     format::{self, ClusterVersion},
     ids::{Endpoint, Incarnation, NodeId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Life},
     time::{Duration, Time},
     wire::Malformed,

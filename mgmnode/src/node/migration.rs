@@ -9,8 +9,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{NodeId, WorkerId},
-    link::{Hello, HelloReply},
-    links::LinkId,
+    link::{Hello, HelloReply, links::LinkId},
     time::{Duration, Time},
 };
 

@@ -8,8 +8,10 @@ use twofold_proto::{
     config::NodeKind,
     format::ClusterVersion,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
-    link::{Hello, HelloReply},
-    links::{LinkEffect, LinkId},
+    link::{
+        Hello, HelloReply,
+        links::{LinkEffect, LinkId},
+    },
     message::{GoneOrd, Kind, Life},
     time::{Duration, Time},
     wire::Malformed,

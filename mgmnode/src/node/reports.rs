@@ -6,7 +6,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, NodeId, WorkerId},
     limits::{DATA_NODES_MAX, WORKERS_MAX},
-    links::LinkId,
+    link::links::LinkId,
     message::{DiskRep, GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control, control_with_tail},
     time::{Duration, Time},
     wire::Malformed,

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{CatalogTable, Purpose},
+    catalog::{
+        CatalogTable, Purpose,
+        redefine::Redefinition,
+        schema::{Index, IndexState, Table},
+        stored_program::ProgramChange,
+    },
     config::{Address, NodeKind},
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Endpoint, Incarnation, NodeId},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd, StreamReply, StreamRequest, control,
     },
-    redefine::Redefinition,
-    schema::{Index, IndexState, Table},
-    stored_program::ProgramChange,
     time::{Duration, Time},
     view::{Member, MemberState},
     wire::Malformed,
@@ -241,7 +243,7 @@ impl ManagementNode {
         self.last_change += 1;
         let number = self.last_change;
         let origin = Origin { node: self.id, incarnation: self.links.incarnation(), number };
-        let drops = twofold_proto::catalog_delta::CatalogDelta::drops_of(&change);
+        let drops = twofold_proto::catalog::delta::CatalogDelta::drops_of(&change);
         let awaits_joining = drops.is_none() && matches!(change, CatalogChange::Patch(_));
         let events = drops
             .iter()

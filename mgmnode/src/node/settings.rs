@@ -2,10 +2,12 @@
 
 use twofold_proto::{
     Durability,
+    catalog::{
+        replication::read_only,
+        sql_profile::{SqlProfile, SqlSettings},
+    },
     config::ClusterConfig,
     error::{Error, ErrorCode},
-    replication::read_only,
-    sql_profile::{SqlProfile, SqlSettings},
     time::Time,
 };
 

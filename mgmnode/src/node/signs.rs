@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     ids::NodeId,
-    links::{LinkId, Links},
+    link::links::{LinkId, Links},
     time::{Duration, Time},
 };
 

@@ -1,10 +1,12 @@
 //! How the leader keeps the catalog's [`SqlSettings`] in line with its file and with `twofold config set`.
 
 use twofold_proto::{
-    catalog_delta::CatalogDelta,
+    catalog::{
+        delta::CatalogDelta,
+        sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
+    },
     error::{Error, ErrorCode},
     message::{Catalog, CatalogChange},
-    sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
     time::Time,
 };
 

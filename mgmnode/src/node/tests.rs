@@ -15,13 +15,12 @@ mod upgrade;
 mod voter_faults;
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType},
     error::ErrorCode,
     format,
     ids::{Endpoint, NodeId, ViewNumber, WorkerId},
-    link::{Hello, HelloReply, PROTOCOL_VERSION},
-    links::LinkEffect,
+    link::{Hello, HelloReply, PROTOCOL_VERSION, links::LinkEffect},
     message::{CatalogChange, GoneOrd, Kind},
-    schema::{Column, ColumnType},
     view::View,
 };
 
@@ -484,7 +483,7 @@ fn votes_and_answers_wait_for_the_disk() {
     let mut now = Time::from_millis(10);
     for _ in 0..20 {
         node.step(now, Input::Timer, &mut effects);
-        twofold_proto::links::Linked::end_turn(&mut node, now, &mut effects);
+        twofold_proto::link::links::Linked::end_turn(&mut node, now, &mut effects);
         now = now + std::time::Duration::from_millis(50);
     }
     // It asks who would vote for it, which promises nothing, and stores nothing before somebody would.
@@ -494,7 +493,7 @@ fn votes_and_answers_wait_for_the_disk() {
     let mut turn = |input: Input<'_>| {
         let mut effects = Vec::new();
         single.step(now, input, &mut effects);
-        twofold_proto::links::Linked::end_turn(&mut single, now, &mut effects);
+        twofold_proto::link::links::Linked::end_turn(&mut single, now, &mut effects);
         let writes: Vec<u64> = effects
             .iter()
             .filter_map(|effect| match effect {
@@ -573,7 +572,7 @@ fn who_was_too_far_behind_to_be_told_is_told_once_it_reads_again() {
     }
     driver.paused.push(NodeId(21));
     for number in 0..32 {
-        let large = twofold_proto::schema::Table { comment: "c".repeat(3 << 20), ..table("t") };
+        let large = twofold_proto::catalog::schema::Table { comment: "c".repeat(3 << 20), ..table("t") };
         driver.change(a, 2 * number, CatalogChange::CreateTable(large));
         driver.change(a, 2 * number + 1, CatalogChange::DropTable("t".into()));
         driver.run(10);

@@ -1,12 +1,10 @@
 //! The path of every catalog change: apply it, check the tables that it affects, and record it in the history.
 
 use twofold_proto::{
-    catalog::Definitions,
-    catalog_delta::CatalogDelta,
+    catalog::{Definitions, delta::CatalogDelta, sql_profile::SQL_SETTINGS_TABLE},
     error::{Error, ErrorCode},
-    format::{self},
+    format,
     message::{Catalog, CatalogChange},
-    sql_profile::SQL_SETTINGS_TABLE,
 };
 
 use super::{

@@ -1,13 +1,15 @@
-//! Stores [constraints](twofold_proto::constraint), and refuses schema changes that would break a foreign key.
+//! Stores [constraints](twofold_proto::catalog::constraint), and refuses schema changes that would break a foreign key.
 
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{CatalogTable, TableDef},
-    constraint::{Constraints, Revision, rename_columns},
+    catalog::{
+        CatalogTable, TableDef,
+        constraint::{Constraints, Revision, rename_columns},
+        schema::{Index, Table},
+    },
     error::{Error, ErrorCode},
     ids::TableId,
-    schema::{Index, Table},
 };
 
 use super::Register;
@@ -132,7 +134,8 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{
+
+    use twofold_proto::catalog::{
         constraint::{ForeignKey, ReferentialAction},
         schema::{Column, ColumnType, Index},
     };

@@ -68,7 +68,8 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::schema::Index;
+
+    use twofold_proto::catalog::schema::Index;
 
     use super::*;
     use crate::testing::table;

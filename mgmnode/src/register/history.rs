@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use minicbor::{Decode, Encode, bytes::ByteVec};
 use twofold_proto::{
-    catalog::Definitions,
-    catalog_delta::CatalogDelta,
+    catalog::{Definitions, delta::CatalogDelta},
     error::{Error, ErrorCode},
 };
 

@@ -1,4 +1,4 @@
-//! Gives a table the internal table for the parts of its [large values](twofold_proto::large).
+//! Gives a table the internal table for the parts of its [large values](twofold_proto::row::large).
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -26,7 +26,8 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::schema::{Column, ColumnType, Table};
+
+    use twofold_proto::catalog::schema::{Column, ColumnType, Table};
 
     use super::*;
 

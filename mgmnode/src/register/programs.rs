@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::stored_program::{PROGRAM_BYTES_MAX, PROGRAMS_MAX, ProgramChange, ProgramKey, StoredProgram},
     error::{Error, ErrorCode},
     ids::TableId,
-    stored_program::{PROGRAM_BYTES_MAX, PROGRAMS_MAX, ProgramChange, ProgramKey, StoredProgram},
 };
 
 use super::Register;
@@ -112,7 +112,8 @@ impl Register {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{
+
+    use twofold_proto::catalog::{
         redefine::Redefinition,
         stored_program::{Activation, ProgramKind, TriggerEvent},
     };

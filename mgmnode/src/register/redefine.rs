@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::{IndexDef, TableDef},
+    catalog::{
+        IndexDef, TableDef,
+        redefine::{Redefinition, ViewRename},
+        schema::Index,
+    },
     error::{Error, ErrorCode},
-    redefine::{Redefinition, ViewRename},
-    schema::Index,
 };
 
 use super::{
@@ -130,10 +132,12 @@ impl Register {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::{
+            schema::{Column, ColumnType, IndexState, Table},
+            sql_view::SqlView,
+        },
         message::CatalogChange,
-        schema::{Column, ColumnType, IndexState, Table},
-        sql_view::SqlView,
-        value::Value,
+        row::value::Value,
     };
 
     use super::*;

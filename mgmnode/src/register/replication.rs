@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{CatalogTable, Definitions, TableDef},
-    catalog_delta::CatalogDelta,
+    catalog::{
+        CatalogTable, Definitions, TableDef,
+        delta::CatalogDelta,
+        replication::{SITES_MAX, read_only},
+        schema::Table,
+        sql_profile::refused_as_read_only,
+    },
     error::{Error, ErrorCode},
     ids::TableId,
-    replication::{SITES_MAX, read_only},
-    schema::Table,
-    sql_profile::refused_as_read_only,
 };
 
 use super::{
@@ -116,15 +118,17 @@ pub(super) fn check_active(
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        disk_table::Storage,
-        eviction::EVICT_LRU,
+        catalog::{
+            disk_table::Storage,
+            eviction::EVICT_LRU,
+            hidden::hidden_name,
+            redefine::Redefinition,
+            replication::{ActiveTable, Standby},
+            schema::{Column, ColumnType, Index},
+        },
         format::ClusterVersion,
-        hidden::hidden_name,
         ids::{Incarnation, NodeId, TableId},
         message::{Catalog, CatalogChange},
-        redefine::Redefinition,
-        replication::{ActiveTable, Standby},
-        schema::{Column, ColumnType, Index},
     };
 
     use super::*;

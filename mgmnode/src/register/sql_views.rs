@@ -1,8 +1,8 @@
 //! Creating and dropping SQL views.
 
 use twofold_proto::{
+    catalog::sql_view::{SqlView, VIEW_BYTES_MAX, VIEWS_MAX},
     error::{Error, ErrorCode},
-    sql_view::{SqlView, VIEW_BYTES_MAX, VIEWS_MAX},
 };
 
 use super::Register;

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::{CatalogTable, IndexDef, TableDef},
-    catalog_delta::TableEntry,
+    catalog::{
+        CatalogTable, IndexDef, TableDef,
+        delta::TableEntry,
+        schema::{Column, Index, IndexState, Table},
+    },
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{IndexId, TableId, ViewNumber},
     limits::TABLES_MAX,
     message::FailedBuild,
-    schema::{Column, Index, IndexState, Table},
 };
 
 use super::{Register, first_table};

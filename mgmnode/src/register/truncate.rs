@@ -1,7 +1,9 @@
 //! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
 
 use twofold_proto::{
-    catalog::TableDef, catalog_delta::TableEntry, error::Error, ids::TableId, schema::IndexState,
+    catalog::{TableDef, delta::TableEntry, schema::IndexState},
+    error::Error,
+    ids::TableId,
 };
 
 use super::{Register, tables::number_parts};
@@ -35,8 +37,8 @@ impl Register {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Index, Table},
         error::ErrorCode,
-        schema::{Column, ColumnType, Index, Table},
     };
 
     use super::*;

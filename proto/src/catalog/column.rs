@@ -2,11 +2,13 @@
 
 use super::{DeclaredType, GeometryType, legacy::ColumnRemainder};
 use crate::{
-    collation::{Collation, Repertoire},
-    result::ResultCode,
-    schema::ColumnType,
+    catalog::schema::ColumnType,
+    operation::result::ResultCode,
+    row::{
+        collation::{Collation, Repertoire},
+        value::{Value, ValueRef},
+    },
     search::vector,
-    value::{Value, ValueRef},
 };
 
 /// A generated column's definition.
@@ -18,7 +20,7 @@ pub struct Generated {
     pub is_stored: bool,
 }
 
-/// A column of a table. [`Column`](crate::schema::Column) is its stored form.
+/// A column of a table. [`Column`](crate::catalog::schema::Column) is its stored form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ColumnDef {
     /// Its name, unique in the table whatever the case of its letters.

@@ -1,6 +1,6 @@
 //! The types that SQL can declare for a column.
 
-/// A column's type in SQL. It says more than [`ColumnType`](crate::schema::ColumnType), which only tells how values are stored.
+/// A column's type in SQL. It says more than [`ColumnType`](crate::catalog::schema::ColumnType), which only tells how values are stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum DeclaredType {
     /// None, because another frontend has created the column.

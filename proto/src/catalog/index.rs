@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use super::legacy::IndexRemainder;
-use crate::{ids::TableId, schema::Index, search::Method};
+use crate::{catalog::schema::Index, ids::TableId, search::Method};
 
 /// The kind of an index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -15,7 +15,7 @@ pub enum IndexMethod {
     BTree,
     /// USING HASH, which has no effect.
     Hash,
-    /// An ordered index that is also [global](crate::global_index).
+    /// An ordered index that is also [global](crate::catalog::global_index).
     Global,
     /// A [search index](crate::search).
     Search(Method),
@@ -87,7 +87,7 @@ impl IndexMethod {
             IndexMethod::Unspecified | IndexMethod::Search(_) => None,
             IndexMethod::BTree => Some("BTREE"),
             IndexMethod::Hash => Some("HASH"),
-            IndexMethod::Global => Some(crate::global_index::METHOD),
+            IndexMethod::Global => Some(crate::catalog::global_index::METHOD),
             IndexMethod::Unknown(name) => Some(name),
         }
     }
@@ -109,7 +109,7 @@ impl IndexDef {
         if let IndexMethod::Search(method) = self.method { Some(method) } else { None }
     }
 
-    /// Whether it is [global](crate::global_index). A unique index has entries of its own kind.
+    /// Whether it is [global](crate::catalog::global_index). A unique index has entries of its own kind.
     pub fn is_global(&self) -> bool {
         self.method == IndexMethod::Global && !self.is_unique()
     }

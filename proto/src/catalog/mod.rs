@@ -4,18 +4,35 @@
 
 mod checks;
 mod column;
+pub mod constraint;
+pub mod copies;
 mod declared_type;
+pub mod delta;
+pub mod disk_table;
+pub mod eviction;
+pub mod global_index;
+pub mod globals;
+pub mod hidden;
 mod index;
 pub(crate) mod legacy;
+pub mod mysql_replication;
 mod name_index;
 mod objects;
+pub mod redefine;
+pub mod replication;
+pub mod schema;
 mod schemas;
+pub mod sql_profile;
+pub mod sql_view;
 mod stored;
+pub mod stored_program;
 mod table;
 #[cfg(test)]
 mod tests;
+pub mod unique;
 mod update;
 mod validity;
+pub mod way_back;
 
 use std::{
     collections::BTreeMap,
@@ -40,15 +57,13 @@ use self::{
     objects::{Programs, Views},
 };
 use crate::{
-    catalog_delta::TableEntry,
-    constraint::Constraints,
+    catalog::{
+        constraint::Constraints, delta::TableEntry, globals::Globals, replication::Replication,
+        schema::Table, sql_profile::SqlSettings,
+    },
     error::Error,
-    globals::Globals,
     ids::TableId,
     message::{Catalog, FailedBuild},
-    replication::Replication,
-    schema::Table,
-    sql_profile::SqlSettings,
 };
 
 /// Everything that the catalog holds about one table.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Definitions, stored::encoded_len};
-use crate::{
+use crate::catalog::{
     sql_view::SqlView,
     stored_program::{ProgramKey, StoredProgram},
 };

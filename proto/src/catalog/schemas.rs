@@ -4,11 +4,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{CatalogTable, Definitions, Purpose};
 use crate::{
-    constraint::{ForeignKey, Relation, TableConstraints},
+    catalog::{
+        constraint::{ForeignKey, Relation, TableConstraints},
+        replication::Role,
+        schema::{InvalidTable, Schema, Table},
+    },
     ids::TableId,
-    replication::Role,
-    schema::{InvalidTable, Schema, Table},
-    value::Value,
+    row::value::Value,
 };
 
 impl Definitions {
@@ -67,7 +69,7 @@ impl Definitions {
             .with_frozen(self.is_frozen(table))
             .with_link_target(
                 table.purpose == Purpose::User
-                    && self.is_link_target(crate::constraint::split_name(&table.name).0),
+                    && self.is_link_target(crate::catalog::constraint::split_name(&table.name).0),
             )
             .with_way_back(self.way_backs().of_table(&table.name).is_some())
             .with_normal_json(self.sql_settings().has_mysql_rules())

@@ -7,14 +7,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Definitions, Header, IndexDef, TableDef};
 use crate::{
-    catalog_delta::TableEntry,
-    copies::copies_table,
+    catalog::{
+        copies::copies_table,
+        delta::TableEntry,
+        replication::{Replication, stamps_table},
+        schema::Table,
+    },
     format::v3::Layout,
     ids::TableId,
-    large::parts_table,
     message::Catalog,
-    replication::{Replication, stamps_table},
-    schema::Table,
+    row::large::parts_table,
     wire::{Malformed, Reader},
 };
 

@@ -8,10 +8,9 @@ use super::{
 };
 use crate::{
     Durability,
-    disk_table::Storage,
-    dropped_columns::DroppedColumn,
+    catalog::{disk_table::Storage, schema::Index},
     ids::{IndexId, TableId},
-    schema::Index,
+    row::dropped_columns::DroppedColumn,
     search::{Method, centroids::Centroids},
 };
 
@@ -24,7 +23,7 @@ pub enum Purpose {
     /// An ordinary table.
     #[default]
     User,
-    /// A temporary table, or one that a statement is still filling. See [`crate::hidden`].
+    /// A temporary table, or one that a statement is still filling. See [`crate::catalog::hidden`].
     Hidden {
         /// The lease that keeps it alive.
         owner: u64,
@@ -39,7 +38,7 @@ pub enum Purpose {
     RedisPages,
     /// Redis's scripts and subscriptions, or their pages.
     RedisInternal,
-    /// The entries of a [unique](crate::unique) or [global](crate::global_index) index.
+    /// The entries of a [unique](crate::catalog::unique) or [global](crate::catalog::global_index) index.
     IndexEntries,
 }
 
@@ -98,7 +97,7 @@ pub enum DefaultCollation {
     Named(String),
 }
 
-/// A table. [`Table`](crate::schema::Table) is its stored form.
+/// A table. [`Table`](crate::catalog::schema::Table) is its stored form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TableDef {
     /// Its ID.
@@ -121,7 +120,7 @@ pub struct TableDef {
     pub indexes: Vec<IndexDef>,
     /// The centroids of its vector indexes, by their [generations](crate::search::Method::Vector).
     pub centroids: BTreeMap<u32, Arc<Centroids>>,
-    /// The table of its [copies](crate::copies), if it is fully replicated.
+    /// The table of its [copies](crate::catalog::copies), if it is fully replicated.
     pub copies: Option<TableId>,
     /// Where its rows are kept.
     pub storage: Storage,
@@ -182,13 +181,13 @@ impl TableDef {
 
     /// The position of the column with this name, whatever the case of its letters.
     pub fn column_index(&self, name: &str) -> Option<u16> {
-        crate::schema::position_of_name(self.columns.iter().map(|column| &*column.name), name)
+        crate::catalog::schema::position_of_name(self.columns.iter().map(|column| &*column.name), name)
             .map(|at| at as u16)
     }
 
     /// The position of the index with this name, whatever the case of its letters.
     pub fn index_named(&self, name: &str) -> Option<usize> {
-        crate::schema::position_of_name(self.indexes.iter().map(|index| &*index.name), name)
+        crate::catalog::schema::position_of_name(self.indexes.iter().map(|index| &*index.name), name)
     }
 
     /// The index with this ID.

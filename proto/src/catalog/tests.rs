@@ -2,12 +2,14 @@ use proptest::{collection, prelude::*};
 
 use super::*;
 use crate::{
-    catalog_delta::CatalogDelta,
-    constraint::{ForeignKey, ReferentialAction},
+    catalog::{
+        constraint::{ForeignKey, ReferentialAction},
+        delta::CatalogDelta,
+        replication::Standby,
+        schema::{Column, ColumnType},
+        sql_view::SqlView,
+    },
     format::{self, ClusterVersion},
-    replication::Standby,
-    schema::{Column, ColumnType},
-    sql_view::SqlView,
     wire::Malformed,
 };
 

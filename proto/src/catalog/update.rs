@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode, data::Tagged};
 
 use super::Definitions;
 use crate::{
-    catalog_delta::CatalogDelta,
+    catalog::delta::CatalogDelta,
     format::{self, ClusterVersion},
     ids::TableId,
     link::Link,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{ColumnDef, DeclaredType, TableDef};
 use crate::{
+    catalog::schema::{Family, InvalidTable, NAME_BYTES_MAX, SCHEMA_VERSIONS_MAX},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX},
-    schema::{Family, InvalidTable, NAME_BYTES_MAX, SCHEMA_VERSIONS_MAX},
     search::SearchIndex,
 };
 
@@ -110,7 +110,7 @@ impl TableDef {
                     "its columns can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
                 ));
             }
-            if index.is_global() && !crate::global_index::is_possible(self, index) {
+            if index.is_global() && !crate::catalog::global_index::is_possible(self, index) {
                 return fault(format!(
                     "the whole columns of a global index must fit {KEY_BYTES_MAX} bytes, at 4 bytes per character"
                 ));

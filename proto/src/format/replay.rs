@@ -4,8 +4,8 @@
 
 use crate::{
     catalog::{ColumnDef, IndexDef, TableDef},
-    collation::{Collation, Strength},
     limits::KEY_BYTES_MAX,
+    row::collation::{Collation, Strength},
 };
 
 /// Names a feature of `table` that a cluster of this version lacked, with the version that introduced it.

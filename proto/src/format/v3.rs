@@ -10,21 +10,22 @@ use std::{
 };
 
 use crate::{
-    collation::Collation,
+    catalog::{
+        constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
+        redefine::{Redefinition, ViewRename},
+        schema::{Column, ColumnType, Index, IndexState, Table},
+        sql_view::SqlView,
+        stored_program::{Activation, ProgramChange, ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
+    },
     config::{
         Address, ApiNodeConfig, CertificateId, ClusterConfig, DEFAULT_CHANGE_RETENTION,
         DEFAULT_SNAPSHOT_MEMORY, DEFAULT_TRANSACTION_MEMORY, DataNodeConfig, ManagementNodeConfig,
         MemcachedPrefix,
     },
-    constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf, Swap},
-    redefine::{Redefinition, ViewRename},
-    schema::{Column, ColumnType, Index, IndexState, Table},
-    sql_view::SqlView,
-    stored_program::{Activation, ProgramChange, ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
-    value::Value,
+    row::{collation::Collation, value::Value},
     view::{Cut, Leases, Member, MemberState, PastView, View},
     wire::{Malformed, Reader, Writer},
 };

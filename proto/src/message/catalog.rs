@@ -6,12 +6,14 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{TableDef, internal_tables},
+    catalog::{
+        TableDef, internal_tables,
+        schema::{Column, Index, Table},
+        sql_profile::SqlSettings,
+        sql_view::SqlView,
+    },
     error::Error,
     ids::{IndexId, TableId, ViewNumber},
-    schema::{Column, Index, Table},
-    sql_profile::SqlSettings,
-    sql_view::SqlView,
 };
 
 /// The schemas.
@@ -37,14 +39,14 @@ pub struct Catalog {
     #[cbor(n(5), default)]
     #[serde(skip)]
     pub first_ids: std::collections::BTreeMap<TableId, TableId>,
-    /// For each table that has needed one, the table of the parts of its [large values](crate::large).
+    /// For each table that has needed one, the table of the parts of its [large values](crate::row::large).
     #[cbor(n(6), default)]
     #[serde(skip)]
     pub parts: std::collections::BTreeMap<TableId, TableId>,
     /// The constraints of each table that has any.
     #[cbor(n(7), default)]
     #[serde(skip)]
-    pub constraints: std::collections::BTreeMap<TableId, crate::constraint::Constraints>,
+    pub constraints: std::collections::BTreeMap<TableId, crate::catalog::constraint::Constraints>,
     /// The tables that refuse locks and writes during the cutover of a rebuild. Each has the shadow that is to replace it, or
     /// `None` if it is such a replacement.
     #[cbor(n(9), default)]
@@ -53,7 +55,7 @@ pub struct Catalog {
     /// The stored procedures, functions and triggers. Triggers fire in this order.
     #[cbor(n(10), default)]
     #[serde(skip)]
-    pub programs: Vec<crate::stored_program::StoredProgram>,
+    pub programs: Vec<crate::catalog::stored_program::StoredProgram>,
     /// A random number that identifies the cluster in stream positions. It is 0 until the first change at cluster version 10.
     #[cbor(n(11), default)]
     #[serde(skip)]
@@ -61,11 +63,16 @@ pub struct Catalog {
     /// The cluster's role in replication.
     #[cbor(n(12), default)]
     #[serde(skip)]
-    pub replication: crate::replication::Replication,
+    pub replication: crate::catalog::replication::Replication,
     /// The values of SET GLOBAL. Requires cluster version 25.
-    #[cbor(n(13), default, encode_with = "Encode::encode", is_nil = "crate::globals::Globals::is_empty")]
+    #[cbor(
+        n(13),
+        default,
+        encode_with = "Encode::encode",
+        is_nil = "crate::catalog::globals::Globals::is_empty"
+    )]
     #[serde(skip)]
-    pub globals: crate::globals::Globals,
+    pub globals: crate::catalog::globals::Globals,
     /// `sql_profile` and `read_only`, from cluster version 25. Read them with [`SqlSettings::of`].
     #[cbor(n(14), default, encode_with = "Encode::encode", is_nil = "SqlSettings::is_empty")]
     #[serde(skip)]
@@ -208,7 +215,7 @@ pub enum CatalogChange {
         table: Table,
         /// Its constraints.
         #[n(1)]
-        constraints: Box<crate::constraint::Constraints>,
+        constraints: Box<crate::catalog::constraint::Constraints>,
     },
     /// Replace a table's constraints. Existing rows are not validated.
     #[n(12)]
@@ -218,10 +225,10 @@ pub enum CatalogChange {
         table: TableId,
         /// The constraints that it must have now.
         #[n(1)]
-        old: crate::constraint::Constraints,
+        old: crate::catalog::constraint::Constraints,
         /// The new ones.
         #[n(2)]
-        new: crate::constraint::Constraints,
+        new: crate::catalog::constraint::Constraints,
     },
     /// Drop the table of this name, even if foreign keys reference it.
     #[n(13)]
@@ -235,10 +242,10 @@ pub enum CatalogChange {
     Redefine {
         /// The tables.
         #[n(0)]
-        tables: Vec<crate::redefine::Redefinition>,
+        tables: Vec<crate::catalog::redefine::Redefinition>,
         /// The views.
         #[n(1)]
-        views: Vec<crate::redefine::ViewRename>,
+        views: Vec<crate::catalog::redefine::ViewRename>,
     },
     /// Close a table until it is swapped or its shadow is dropped.
     #[n(19)]
@@ -255,8 +262,8 @@ pub enum CatalogChange {
     SwapTable(#[n(0)] Box<Swap>),
     /// Create, alter or drop a stored procedure, function or trigger.
     #[n(21)]
-    Program(#[n(0)] Box<crate::stored_program::ProgramChange>),
-    /// Apply an encoded [`CatalogDelta`](crate::catalog_delta::CatalogDelta), or fail with `TableChanged` if the catalog has
+    Program(#[n(0)] Box<crate::catalog::stored_program::ProgramChange>),
+    /// Apply an encoded [`CatalogDelta`](crate::catalog::delta::CatalogDelta), or fail with `TableChanged` if the catalog has
     /// another version. The sender assigns IDs. The answer also waits for joining nodes.
     #[n(22)]
     Patch(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
@@ -276,7 +283,7 @@ pub struct Swap {
     pub name: String,
     /// The change of the table's constraints. Those of the shadow are discarded.
     #[n(3)]
-    pub constraints: crate::constraint::Revision,
+    pub constraints: crate::catalog::constraint::Revision,
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

@@ -84,7 +84,7 @@ impl ExecuteReq {
 }
 
 /// The answer. `results` times a u16 index in the statement, a u32 length and the result follow, then the entries of unique indexes
-/// and the copies that are to be changed ([`crate::unique::EntryChange`]).
+/// and the copies that are to be changed ([`crate::catalog::unique::EntryChange`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExecuteConf {
     /// The transaction.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    disk_table::{ColdRows, DiskTableReport},
+    catalog::disk_table::{ColdRows, DiskTableReport},
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
 };
 

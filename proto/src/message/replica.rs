@@ -101,7 +101,7 @@ impl<'a> Image<'a> {
     const BYTES_BEFORE_KEY: usize = 15;
     /// The position of the flags, whose lowest bit is set if there is a row.
     pub(crate) const FLAGS_OFFSET: usize = 10;
-    /// The flag of an image that ends with [notes](crate::change).
+    /// The flag of an image that ends with [notes](crate::operation::change).
     pub(crate) const HAS_NOTES: u8 = 2;
 
     /// Appends it.

@@ -2,7 +2,7 @@
 
 use crate::{
     ids::{IndexId, PartitionId, TableId, ViewNumber},
-    index::EntryRange,
+    row::index::EntryRange,
     wire::{Malformed, Reader, Writer},
 };
 

@@ -64,7 +64,7 @@ pub enum StreamReply {
     },
     /// The data is a series of [`LoggedCommit`]s in log order.
     Log(LogPage),
-    /// The data is a series of [row changes](crate::change).
+    /// The data is a series of [row changes](crate::operation::change).
     Export {
         /// The next cursor; `None` at the end of the partition.
         next: Option<(TableId, u64)>,
@@ -97,7 +97,7 @@ pub struct LoggedCommit<'a> {
     pub partition: PartitionId,
     /// Its epoch and number.
     pub version: Version,
-    /// Its [row changes](crate::change).
+    /// Its [row changes](crate::operation::change).
     pub changes: &'a [u8],
 }
 

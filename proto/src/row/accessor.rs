@@ -2,8 +2,8 @@
 
 use super::RowRef;
 use crate::{
-    schema::{Family, Layout, Place, Schema},
-    value::{TAG_BINARY, TAG_INT, TAG_TEXT, TAG_UINT},
+    catalog::schema::{Family, Layout, Place, Schema},
+    row::value::{TAG_BINARY, TAG_INT, TAG_TEXT, TAG_UINT},
     wire::Writer,
 };
 
@@ -136,7 +136,7 @@ impl Accessor {
         body.get(content_at(at)?)
     }
 
-    /// Appends the value as [`ValueRef::encode`](crate::value::ValueRef::encode) does. Text is not validated again, so the row must
+    /// Appends the value as [`ValueRef::encode`](crate::row::value::ValueRef::encode) does. Text is not validated again, so the row must
     /// be a stored one.
     #[inline(always)]
     pub fn encode(&self, row: &RowRef<'_>, out: &mut Vec<u8>) -> Option<()> {
@@ -167,9 +167,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        row::encode_row,
-        schema::{Column, ColumnType::*, Table},
-        value::ValueRef,
+        catalog::schema::{Column, ColumnType::*, Table},
+        row::{encode_row, value::ValueRef},
     };
 
     proptest! {

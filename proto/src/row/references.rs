@@ -1,9 +1,9 @@
-//! The [references](crate::large) in a row.
+//! The [references](crate::row::large) in a row.
 
 use super::{RowRef, is_null, set_null, variable_range};
 use crate::{
-    large::Reference,
-    schema::Place,
+    catalog::schema::Place,
+    row::large::Reference,
     wire::{Malformed, Writer},
 };
 

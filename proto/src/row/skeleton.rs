@@ -2,7 +2,7 @@
 
 use super::{RowRef, is_null, set_null, skip_values};
 use crate::{
-    schema::Place,
+    catalog::schema::Place,
     wire::{Malformed, Reader, Writer},
 };
 

@@ -18,11 +18,9 @@ use self::{
     words::{Parser, Tokenizer},
 };
 use crate::{
-    catalog::{DeclaredType, IndexDef, LongSize, TableDef},
+    catalog::{DeclaredType, IndexDef, LongSize, TableDef, schema::ColumnType},
     ids::IndexId,
-    row::RowRef,
-    schema::ColumnType,
-    value::ValueRef,
+    row::{RowRef, value::ValueRef},
     wire::Reader,
 };
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::collation::Collation;
+use crate::row::collation::Collation;
 
 fn indexed(parser: Parser, text: &str) -> Vec<String> {
     let (tokenizer, mut tokens) = (Tokenizer { parser, collation: Collation::AiCi }, Vec::new());

@@ -5,7 +5,7 @@
 use std::{ops::RangeInclusive, sync::LazyLock};
 
 use super::word_chars::is_word_char;
-use crate::collation::Collation;
+use crate::row::collation::Collation;
 
 /// The lengths of indexed words, in characters.
 pub const WORD_CHARS: RangeInclusive<usize> = 3..=84;

@@ -6,7 +6,7 @@
 //!
 //! The *origin* identifies the API node that has written the key, or is 0.
 
-use twofold_proto::change::{BeforeImage, EVENTS_MARK};
+use twofold_proto::operation::change::{BeforeImage, EVENTS_MARK};
 
 use crate::value::Value;
 

@@ -1,10 +1,12 @@
 //! The two tables of a Redis database, and the encoding of their rows. This is a stored format.
 
 use twofold_proto::{
+    catalog::{
+        replication::Role,
+        schema::{Column, ColumnType, Schema, Table},
+    },
     error::{Error, ErrorCode},
     limits::{KEY_BYTES_MAX as ROW_KEY_BYTES_MAX, ROW_BYTES_MAX},
-    replication::Role,
-    schema::{Column, ColumnType, Schema, Table},
     wire::{Malformed, Reader, Writer},
 };
 
@@ -166,7 +168,10 @@ pub fn parse_page_body(body: &[u8]) -> Result<&[u8], Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{key::distribution_hash, placement::KeyHash, row::encode_row, value::ValueRef};
+    use twofold_proto::{
+        placement::KeyHash,
+        row::{encode_row, key::distribution_hash, value::ValueRef},
+    };
 
     use super::*;
 

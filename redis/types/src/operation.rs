@@ -17,9 +17,11 @@
 
 use twofold_proto::{
     ids::{Epoch, TableId},
-    operation::{LockMode, OperationKind, OperationRef},
+    operation::{
+        LockMode, OperationKind, OperationRef,
+        result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
+    },
     placement::KeyHash,
-    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 

@@ -3,7 +3,7 @@
 use std::{num::NonZeroU64, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
-use twofold_proto::{change::row_changes, error::ErrorCode, message::Catalog, time::ClusterTime};
+use twofold_proto::{error::ErrorCode, message::Catalog, operation::change::row_changes, time::ClusterTime};
 use twofold_stream::{
     Event, Feed, Host, Start,
     backups::{self, Kind},

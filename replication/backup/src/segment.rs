@@ -9,7 +9,7 @@
 //! followers have run at once. A segment's first schema event holds the whole catalog, because two readers of the stream need not
 //! see the same catalog versions.
 
-use twofold_proto::{catalog_delta::CatalogDelta, ids::Epoch, message::Catalog, time::ClusterTime};
+use twofold_proto::{catalog::delta::CatalogDelta, ids::Epoch, message::Catalog, time::ClusterTime};
 use twofold_stream::{Event, Position};
 
 use crate::{

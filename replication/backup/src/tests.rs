@@ -3,7 +3,7 @@
 use std::{cell::RefCell, fs, path::PathBuf, time::SystemTime};
 
 use tempfile::TempDir;
-use twofold_proto::{catalog_delta::CatalogDelta, ids::Epoch, message::Catalog, time::ClusterTime};
+use twofold_proto::{catalog::delta::CatalogDelta, ids::Epoch, message::Catalog, time::ClusterTime};
 use twofold_stream::{Event, Position};
 
 use crate::{

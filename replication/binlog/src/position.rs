@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, ops::Range};
 
 use twofold_proto::{
-    mysql_replication::uuid_text,
+    catalog::mysql_replication::uuid_text,
     wire::{Malformed, Reader},
 };
 

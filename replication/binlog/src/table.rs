@@ -8,10 +8,7 @@ use twofold_expr::{
     declared::{Computed, Declared},
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
-    schema::ColumnType,
-};
+use twofold_proto::catalog::{ColumnDef, TableDef, schema::ColumnType};
 use twofold_sql_accounts::name::{TableName, quoted};
 
 /// A statement that writes rows takes no further one once it has this length.

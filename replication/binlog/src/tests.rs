@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{
+        TableDef,
+        mysql_replication::BinaryLog,
+        schema::{Column, ColumnType, Table},
+    },
     ids::TableId,
     message::Catalog,
-    mysql_replication::BinaryLog,
-    schema::{Column, ColumnType, Table},
-    value::Value,
+    row::value::Value,
 };
 use twofold_sql_accounts::name::TableName;
 

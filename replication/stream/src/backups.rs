@@ -1,10 +1,10 @@
 //! The cluster's record of its latest backups, for monitoring.
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     error::Error,
-    schema::{Column, ColumnType, Index, Table},
+    row::value::Value,
     time::ClusterTime,
-    value::Value,
 };
 
 use crate::{Host, rows};

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    catalog::TableDef,
-    change::{RowChange, row_changes},
+    catalog::{TableDef, schema::Schema},
     error::Error,
     ids::TableId,
     message::{Catalog, Image},
-    schema::Schema,
+    operation::change::{RowChange, row_changes},
 };
 
 use crate::rows;

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use twofold_proto::{
-    catalog_delta::CatalogDelta,
+    catalog::delta::CatalogDelta,
     error::{Error, ErrorCode},
     ids::Epoch,
     time::ClusterTime,
@@ -42,7 +42,7 @@ impl FromStr for Position {
 
 /// An item of the stream. Epochs never decrease, and each `time` is a cluster time by which its epoch was complete.
 ///
-/// Rows are encoded as [row changes](twofold_proto::change), and fit the catalog that the preceding `Schema` events describe.
+/// Rows are encoded as [row changes](twofold_proto::operation::change), and fit the catalog that the preceding `Schema` events describe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The catalog changes at the start of an epoch. A stream's first event is the whole catalog at its start, with time 0.

@@ -8,15 +8,16 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
-    catalog::TableDef,
-    catalog_delta::CatalogDelta,
-    change::{BeforeImage, RowChange, row_changes, without_before_images},
+    catalog::{TableDef, delta::CatalogDelta},
     error::{Error, ErrorCode},
     format,
     ids::{Epoch, TableId, TableSet, ViewNumber},
-    large::{Reference, parts_table},
     message::{Catalog, StreamReply, StreamRequest},
-    row::RowRef,
+    operation::change::{BeforeImage, RowChange, row_changes, without_before_images},
+    row::{
+        RowRef,
+        large::{Reference, parts_table},
+    },
     time::ClusterTime,
     view::View,
 };
@@ -36,7 +37,7 @@ use crate::{
 
 /// Their definitions or rows hold keys and settings that must not leave the cluster.
 const SECRET_TABLES: [&str; 3] =
-    ["mysql.token_key", "mysql.replication_sources", twofold_proto::sql_profile::SQL_SETTINGS_TABLE];
+    ["mysql.token_key", "mysql.replication_sources", twofold_proto::catalog::sql_profile::SQL_SETTINGS_TABLE];
 /// The pause of a reader that has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The size up to which the copied rows of several partitions are joined.
@@ -351,7 +352,7 @@ async fn try_head(host: &impl Host) -> Result<Position, Error> {
     }
 }
 
-/// The parts of a [large value](twofold_proto::large) that was deleted after an epoch, from the before-images of its deletion.
+/// The parts of a [large value](twofold_proto::row::large) that was deleted after an epoch, from the before-images of its deletion.
 ///
 /// # Errors
 /// As [`Feed::next`].
@@ -410,7 +411,7 @@ pub(crate) fn is_kept(view: &View, epoch: Epoch) -> bool {
     view.knows_cuts_since(epoch) && view.keeps(epoch)
 }
 
-/// The [large value](twofold_proto::large) that a row of the stream refers to. `epoch` is that of its change, unless it was copied.
+/// The [large value](twofold_proto::row::large) that a row of the stream refers to. `epoch` is that of its change, unless it was copied.
 ///
 /// Returns `None` if the value is older than that epoch and no longer stored. The stream then has a later change of the row.
 ///

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use twofold_cluster_client::request::{Answer, Inspected, Request};
 use twofold_proto::{
-    catalog_delta::CatalogDelta,
+    catalog::delta::CatalogDelta,
     error::{Error, ErrorClass, ErrorCode},
     ids::Epoch,
     message::{Catalog, CatalogChange, Outcome, Status, StreamRequest, StreamResult},

@@ -1,15 +1,14 @@
-//! The lease that keeps an owner's [hidden tables](twofold_proto::hidden) from being dropped. It is a user lock with a
+//! The lease that keeps an owner's [hidden tables](twofold_proto::catalog::hidden) from being dropped. It is a user lock with a
 //! generated name.
 
 use std::{convert::Infallible, time::Duration};
 
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{Column, ColumnType, Schema, Table},
     error::Error,
     operation::{Operation, OperationKind},
-    schema::{Column, ColumnType, Schema, Table},
+    row::{collation::Collation, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
 };
 
 use crate::{Host, rows};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_cluster_client::request::Request;
 use twofold_proto::{
-    change::row_changes,
     error::Error,
     ids::{Epoch, TableId},
     message::Image,
+    operation::change::row_changes,
     wire::Reader,
 };
 

@@ -6,19 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    catalog::TableDef,
-    catalog_delta::TableEntry,
-    constraint::{CheckState, Constraints, split_name},
+    catalog::{
+        TableDef,
+        constraint::{CheckState, Constraints, split_name},
+        delta::TableEntry,
+        hidden::hidden_name,
+        replication::COUNTERS_TABLE,
+        schema::{Schema, Table},
+    },
     error::Error,
-    hidden::hidden_name,
     ids::{Epoch, TableId},
-    key::{decode_key, encode_key},
     message::{Catalog, Image},
     operation::{Columns, Operation, OperationKind},
-    replication::COUNTERS_TABLE,
-    row::RowRef,
-    schema::{Schema, Table},
-    value::Value,
+    row::{
+        RowRef,
+        key::{decode_key, encode_key},
+        value::Value,
+    },
 };
 
 use crate::{

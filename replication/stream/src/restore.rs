@@ -9,20 +9,22 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::{Purpose, TableDef},
-    catalog_delta::TableEntry,
-    change::row_changes,
-    constraint::split_name,
+    catalog::{
+        Purpose, TableDef,
+        constraint::split_name,
+        delta::TableEntry,
+        globals::Globals,
+        replication::{COUNTERS_TABLE, read_only},
+        schema::Schema,
+        sql_profile::{SqlSettings, refused_as_read_only},
+        sql_view::SqlView,
+        stored_program::StoredProgram,
+    },
     error::{Error, ErrorCode},
-    globals::Globals,
     ids::TableId,
     message::Catalog,
-    replication::{COUNTERS_TABLE, read_only},
-    schema::Schema,
-    sql_profile::{SqlSettings, refused_as_read_only},
-    sql_view::SqlView,
-    stored_program::StoredProgram,
-    value::Value,
+    operation::change::row_changes,
+    row::value::Value,
 };
 
 use self::foreign_keys::{Crossing, Hold};
@@ -188,7 +190,7 @@ pub struct Restore<H: Host> {
 
 impl<H: Host> Restore<H> {
     /// Creates empty hidden tables. `source` is the catalog at the stream's last applied epoch. The caller must hold the
-    /// [lease](twofold_proto::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables. The objects can get other
+    /// [lease](twofold_proto::catalog::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables. The objects can get other
     /// names.
     ///
     /// # Errors

@@ -8,17 +8,21 @@ use twofold_cluster_client::request::{
 };
 use twofold_proto::{
     Durability,
+    catalog::schema::{Schema, Table},
     error::{Error, ErrorCode},
     ids::Epoch,
-    index::EntryRange,
-    key::{distribution_hash, encode_key},
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CatalogChange, Image, Outcome, Status},
-    operation::{BodyRef, LockMode, Operation, OperationKind, OperationRef, WHOLE_ROW_BODY},
-    result::{ResultRef, ReturnedRow},
-    row::{RowRef, encode_row},
-    schema::{Schema, Table},
-    value::{Value, ValueRef},
+    operation::{
+        BodyRef, LockMode, Operation, OperationKind, OperationRef, WHOLE_ROW_BODY,
+        result::{ResultRef, ReturnedRow},
+    },
+    row::{
+        RowRef, encode_row,
+        index::EntryRange,
+        key::{distribution_hash, encode_key},
+        value::{Value, ValueRef},
+    },
     wire::Reader,
 };
 

@@ -8,9 +8,7 @@ mod tests;
 use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 
 use twofold_proto::{
-    catalog::Purpose,
-    catalog_delta::CatalogDelta,
-    constraint::split_name,
+    catalog::{Purpose, constraint::split_name, delta::CatalogDelta},
     error::{Error, ErrorCode},
     ids::Epoch,
     message::Catalog,

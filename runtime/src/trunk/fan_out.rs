@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
-    link::Link,
-    links::{LinkId, Links},
+    link::{
+        Link,
+        links::{LinkId, Links},
+    },
 };
 
 use super::has_worker;

@@ -23,8 +23,7 @@ use tokio::{
 };
 use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
-    link::{Hello, HelloReply},
-    links::Links,
+    link::{Hello, HelloReply, links::Links},
 };
 
 pub(crate) use self::mux::Purpose;

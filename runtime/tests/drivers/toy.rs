@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     ids::{Endpoint, Epoch, Incarnation, NodeId, WorkerId},
-    link::{FrameHeader, HelloReply, Messages, Received},
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::{
+        FrameHeader, HelloReply, Messages, Received,
+        links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    },
     machine::Machine,
     time::{Duration, Time},
     wire::{Reader, Writer},

@@ -7,7 +7,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::pattern::matches_pattern,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_wire::password::StoredPassword;
 
 use super::privilege::{Level, Object, PartialGrants, Privileges};

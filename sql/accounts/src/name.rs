@@ -60,6 +60,7 @@ impl TableName {
     }
 }
 
+/// Checks the length of a name.
 pub fn check_name(name: &str) -> Result<(), SqlError> {
     match name.chars().count() {
         1..=NAME_MAX => Ok(()),

@@ -77,6 +77,7 @@ pub fn quoted_account(account: &Account) -> String {
     format!("{}@{}", quoted(&account.user), quoted(&account.host))
 }
 
+/// The accounts in quotes, separated by commas.
 pub fn quoted_accounts<'a>(accounts: impl IntoIterator<Item = &'a Account>) -> String {
     accounts.into_iter().map(quoted_account).collect::<Vec<_>>().join(",")
 }
@@ -91,6 +92,7 @@ impl Roles {
         Roles(rows.into_iter().map(entry).collect())
     }
 
+    /// The text that the table of users stores.
     pub fn stored(&self) -> String {
         let row = |(role, how): (&Account, &Membership)| {
             serde_json::json!([role.user, role.host, how.is_admin, how.is_default])
@@ -102,14 +104,17 @@ impl Roles {
         }
     }
 
+    /// Each role with its membership.
     pub fn iter(&self) -> impl Iterator<Item = (&Account, &Membership)> {
         self.0.iter()
     }
 
+    /// The membership in a role, if that is granted.
     pub fn get(&self, role: &Account) -> Option<&Membership> {
         self.0.get(role)
     }
 
+    /// Adds a role.
     pub fn grant(&mut self, role: &Account, is_admin: bool) -> Result<(), SqlError> {
         self.0.entry(role.clone()).or_default().is_admin |= is_admin;
         match self.0.len() > ROLES_MAX {
@@ -118,6 +123,7 @@ impl Roles {
         }
     }
 
+    /// Removes a role.
     pub fn revoke(&mut self, role: &Account) {
         self.0.remove(role);
     }
@@ -169,6 +175,7 @@ impl Roles {
         RoleChoice::Only(self.chosen(&RoleChoice::Default).map(|(role, _)| role.clone()).collect())
     }
 
+    /// Chooses the roles that are active after a login.
     pub fn set_default(&mut self, choice: &RoleChoice, holder: &Account) -> Result<(), SqlError> {
         let chosen = self.choose(choice, holder)?;
         self.0.iter_mut().for_each(|(role, membership)| membership.is_default = chosen.contains(role));

@@ -9,7 +9,7 @@ use twofold_expr::{
     },
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_syntax::{parse, text};
 

@@ -8,9 +8,10 @@ use twofold_expr::{
     time_zone::TimeZone,
     value::Datum,
 };
-use twofold_proto::stored_program::StoredProgram;
+use twofold_proto::catalog::stored_program::StoredProgram;
 use twofold_sql_accounts::name::quoted;
 
+/// One second in microseconds.
 pub const SECOND: i64 = 1_000_000;
 
 /// An event of the catalog.
@@ -18,6 +19,7 @@ pub const SECOND: i64 = 1_000_000;
 pub struct Event<'p> {
     /// Its name within its database.
     pub name: &'p str,
+    /// When it runs.
     pub schedule: Schedule,
     /// The procedure that has its body, definer and other properties.
     pub(crate) program: &'p StoredProgram,
@@ -34,18 +36,22 @@ pub struct Period {
     pub declared: (String, String),
     /// The same as a number of the smallest unit.
     pub count: i64,
+    /// The unit of its interval.
     pub unit: String,
 }
 
 /// Times are microseconds in UTC.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Schedule {
+    /// The time zone in which it was defined.
     pub time_zone: String,
+    /// ENABLE.
     pub is_enabled: bool,
     /// ON COMPLETION PRESERVE.
     pub is_preserved: bool,
     /// The time of the first run.
     pub starts: i64,
+    /// ENDS.
     pub ends: Option<i64>,
     /// `None` for an event that runs once.
     pub period: Option<Period>,

@@ -8,7 +8,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    constraint::Check,
+    catalog::constraint::Check,
     error::{Error, ErrorCode},
     ids::TableId,
 };
@@ -34,9 +34,11 @@ pub struct Extras {
     /// Whether it has SET_VAR hints.
     pub has_variable_hints: bool,
 
+    /// The conditions on the rows that it writes.
     pub row_checks: Option<Rc<RowChecks>>,
     /// The condition of the view that it inserts through. REPLACE must not delete other rows.
     pub replaceable: Option<Rc<Expr>>,
+    /// What a change of partitions does to the rows.
     pub partition_work: Option<Rc<super::definitions::partition_change::PartitionWork>>,
     /// Set if its copies of user variables are large enough to be charged.
     pub variable_copies: Option<Rc<VariableCopies>>,

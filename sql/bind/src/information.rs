@@ -19,10 +19,9 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, TableDef},
-    collation::Collation,
+    catalog::{ColumnDef, IndexDef, TableDef, schema::Schema},
     ids::TableId,
-    schema::Schema,
+    row::collation::Collation,
 };
 use twofold_sql_accounts::name::{OWN_DATABASE, TableName};
 
@@ -288,6 +287,7 @@ fn number(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, Datum::UInt)
 }
 
+/// A row of `SCHEMATA`.
 pub fn schemata_row(name: &str, collation: Collation) -> Vec<Datum> {
     ["def", name, collation::charset(collation).name, collation::name(collation)]
         .map(Datum::from)
@@ -416,6 +416,7 @@ pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> 
 /// A key of a table, as the views show it.
 pub struct ShownKey<'s> {
     name: &'s str,
+    /// The positions of its columns.
     pub columns: &'s [u16],
     is_unique: bool,
     kind: &'static str,
@@ -423,6 +424,7 @@ pub struct ShownKey<'s> {
     index: Option<&'s IndexDef>,
 }
 
+/// The keys of a table, as `information_schema` lists them.
 pub fn keys(schema: &Schema) -> Vec<ShownKey<'_>> {
     let ordered = schema.indexes.iter().any(|index| index.columns.is_empty());
     let primary = ShownKey {

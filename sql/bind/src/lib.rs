@@ -22,9 +22,15 @@ pub mod session;
 pub mod system;
 pub mod table;
 #[cfg(test)]
-pub mod tests;
+mod test_tables;
+#[cfg(test)]
+pub(crate) mod tests;
 pub mod tree;
 pub mod writes;
+
+// The planner includes `test_tables` too.
+#[cfg(test)]
+extern crate self as twofold_sql_bind;
 
 use std::{
     cell::{Cell, RefCell},
@@ -38,7 +44,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, schema::Schema};
+use twofold_proto::{catalog::schema::Schema, row::collation::Collation};
 use twofold_sql_accounts::{
     name::{OWN_DATABASE, TableName},
     privilege::Privilege,

@@ -17,7 +17,10 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, stored_program::TriggerEvent, value::Value};
+use twofold_proto::{
+    catalog::stored_program::TriggerEvent,
+    row::{collation::Collation, value::Value},
+};
 use twofold_sql_syntax::{
     delimited::{Line, Reader},
     file_charset::{FileCharset, Flaw},

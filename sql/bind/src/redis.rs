@@ -6,7 +6,11 @@
 use std::sync::Arc;
 
 use twofold_expr::{expression::tree::Expr, types::SqlType};
-use twofold_proto::{message::WhenLocked, operation::LockMode, schema::Schema, sql_view::SqlView};
+use twofold_proto::{
+    catalog::{schema::Schema, sql_view::SqlView},
+    message::WhenLocked,
+    operation::LockMode,
+};
 use twofold_redis::{layout::KEY_BYTES_MAX, value::Type};
 use twofold_sql_accounts::{
     account::{LOCALHOST, ROOT},
@@ -23,19 +27,26 @@ pub(crate) const PREFIX: &str = "redis_";
 /// A column that is decoded from a key's rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Field {
+    /// The type of the key.
     Type,
+    /// The number of its bytes or elements.
     Length,
+    /// The position of an element.
     Position,
     /// A field of a hash, or a member.
     Member,
+    /// A string, an element or the value of a field.
     Value,
+    /// The score of a member.
     Score,
+    /// The time at which the key expires.
     Expiry,
 }
 
 /// The definition of a relation.
 #[derive(PartialEq, Debug)]
 pub struct Relation {
+    /// Its name in the database `redis`.
     pub name: &'static str,
     /// The type of the keys that it shows; `None` for all.
     pub kind: Option<Type>,
@@ -69,6 +80,7 @@ const RELATIONS: &[Relation] = &[
 pub const WITH_EXPIRY: &Relation = &Relation { name: "expiry times", kind: None, fields: &[EXPIRY] };
 
 impl Relation {
+    /// The relation with this name.
     pub fn named(name: &str) -> Option<&'static Relation> {
         RELATIONS.iter().find(|relation| relation.name == name)
     }
@@ -78,6 +90,7 @@ impl Relation {
         !matches!(self.kind, None | Some(Type::String))
     }
 
+    /// The names and types of its columns.
     pub fn columns(&self) -> Vec<(String, SqlType)> {
         let sql_type = |field| match field {
             Field::Type => SqlType::Varchar(6),
@@ -113,14 +126,18 @@ pub fn views() -> impl Iterator<Item = SqlView> {
 /// The tables of one Redis database.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Database {
+    /// The number of the Redis database.
     pub number: u8,
+    /// The table of its keys.
     pub heads: BoundTable,
+    /// The table of the pages of its large values.
     pub pages: Arc<Schema>,
 }
 
 /// A relation in a FROM clause.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RedisSource {
+    /// The relation that is read.
     pub relation: &'static Relation,
     /// Those that the user may read.
     pub databases: Vec<Database>,
@@ -138,7 +155,9 @@ impl RedisSource {
 /// The work of a plan node that turns the keys of one database into rows of a relation.
 #[derive(Clone, Debug)]
 pub struct Decoding {
+    /// The relation that is read.
     pub relation: &'static Relation,
+    /// The table of the pages of large values.
     pub pages: Arc<Schema>,
     /// The columns of the primary key in the input's rows. That of a Redis database has one.
     pub key: Vec<Expr>,
@@ -147,6 +166,7 @@ pub struct Decoding {
 }
 
 impl Decoding {
+    /// The columns that it yields.
     pub fn ids(&self) -> impl Iterator<Item = ColumnId> {
         self.fields.iter().map(|(id, _)| *id)
     }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_expr::sql_mode::SqlMode;
 use twofold_proto::{
-    constraint::split_name, message::Catalog, sql_view::SqlView, stored_program::StoredProgram,
+    catalog::{constraint::split_name, sql_view::SqlView, stored_program::StoredProgram},
+    message::Catalog,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_syntax::{Scanner, lexer::Kind};

@@ -7,8 +7,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, Purpose, TableDef},
-    schema::ColumnType,
+    catalog::{ColumnDef, Purpose, TableDef, schema::ColumnType},
     time::ClusterTime,
 };
 pub use twofold_sql_syntax::expiry::COLUMN;

@@ -22,11 +22,14 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    collation::Collation,
+    catalog::{
+        globals::Globals,
+        mysql_replication::BinaryLog,
+        sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
+    },
     format::ClusterVersion,
-    globals::Globals,
     limits::VALUE_BYTES_MAX,
-    sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
+    row::collation::Collation,
 };
 use twofold_sql_accounts::{
     account::{Grants, Identity},
@@ -36,7 +39,6 @@ use twofold_sql_syntax::ast::Isolation;
 
 pub(crate) use self::locale::Locale;
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
-use twofold_proto::mysql_replication::BinaryLog;
 
 /// Bytes of a packet. The largest value fits as a hexadecimal or escaped literal.
 pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
@@ -87,6 +89,7 @@ pub(crate) struct FunctionSettings {
 /// What a session's statements are for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Duty {
+    /// They are those of a user or of the server.
     Ordinary,
     /// They move or delete the rows of partitions, and fire no triggers.
     Partitions,
@@ -149,7 +152,7 @@ pub struct ReplicationRole {
 
 impl ReplicationRole {
     /// The role that a catalog describes.
-    pub fn of(state: &twofold_proto::replication::Replication) -> ReplicationRole {
+    pub fn of(state: &twofold_proto::catalog::replication::Replication) -> ReplicationRole {
         ReplicationRole { is_standby: state.standby.is_some(), site: (state.site != 0).then_some(state.site) }
     }
 }
@@ -195,6 +198,7 @@ pub struct Session {
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
+    /// What its statements are for.
     pub duty: Duty,
     pub(crate) functions: FunctionSettings,
     /// `sql_mode`.
@@ -372,6 +376,7 @@ impl Session {
         self.sql.has_mysql_rules()
     }
 
+    /// The `sql_profile` that it follows.
     pub fn profile(&self) -> SqlProfile {
         self.sql.profile
     }

@@ -15,13 +15,15 @@ use std::{
 
 use twofold_expr::{error::SqlError, types::SqlType, value::Datum};
 use twofold_proto::{
+    catalog::{
+        schema::{Index, Schema},
+        unique::entry_text,
+    },
     config::NodeKind,
     ids::{Endpoint, Epoch, NodeId, PartitionId, TableId},
-    key::key_text,
     message::{FragmentReport, LockReport, Report, Subject, TransactionStage, WorkerReport},
     placement::PartitionMap,
-    schema::{Index, Schema},
-    unique::entry_text,
+    row::key::key_text,
 };
 use twofold_sql_accounts::name::TableName;
 

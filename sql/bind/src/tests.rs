@@ -1,77 +1,12 @@
 use twofold_proto::catalog::TableDef;
 use twofold_sql_accounts::account::Identity;
-use twofold_sql_syntax::{parse, text};
+use twofold_sql_syntax::parse;
 
 use super::{tree::Statement, *};
+pub(crate) use crate::test_tables::*;
 
-/// A table `t` of the database `d`.
-pub fn table() -> Arc<Schema> {
-    table_of(
-        "CREATE TABLE d.t (a INT, b VARCHAR(10), c BIGINT NOT NULL DEFAULT 7, p DECIMAL(8,2), f DOUBLE, \
-                at DATETIME(3), n MEDIUMINT UNSIGNED, PRIMARY KEY (a, b))",
-    )
-}
-
-/// A table `u` with indexes.
-fn indexed() -> Arc<Schema> {
-    table_of(
-        "CREATE TABLE d.u (id INT, a INT, b INT NOT NULL, f FLOAT, PRIMARY KEY (id), KEY ab (a, b), KEY (f))",
-    )
-}
-
-/// A table `w` whose rows are placed by the second column of their key.
-fn placed() -> Arc<Schema> {
-    table_of("CREATE TABLE d.w (a INT, b INT, PRIMARY KEY (a, b)) PARTITION BY KEY (b)")
-}
-
-/// A table `q` with unique indexes.
-fn unique() -> Arc<Schema> {
-    table_of(
-        "CREATE TABLE d.q (id INT PRIMARY KEY, a INT UNIQUE, b INT NOT NULL, c VARCHAR(9), KEY k (b), UNIQUE bc (b, c))",
-    )
-}
-
-/// A table `f` of texts that compare by different collations.
-fn texts() -> Arc<Schema> {
-    table_of(
-        "CREATE TABLE d.f (ci VARCHAR(9), bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_bin UNIQUE, \
-                general CHAR(9) COLLATE utf8mb4_general_ci, b VARBINARY(9), PRIMARY KEY (ci))",
-    )
-}
-
-pub(crate) fn show_create(name: &str, table: &twofold_proto::schema::Table) -> String {
+pub(crate) fn show_create(name: &str, table: &twofold_proto::catalog::schema::Table) -> String {
     create_statement(name, &TableDef::from_stored(table), None, &Default::default())
-}
-
-fn table_of(text: &str) -> Arc<Schema> {
-    let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
-    let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
-    let mut table = TableDef::from_stored(&table);
-    settle_default(&mut table, twofold_expr::collation::DEFAULT);
-    let mut table = table.to_stored();
-    (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
-    let id = twofold_proto::ids::TableId(5);
-    Arc::new(Schema::new(twofold_proto::schema::Table { id, ..table }).unwrap())
-}
-
-fn bind_in(query: &str, tables: &dyn Fn(&str) -> Option<Arc<Schema>>) -> Result<Statement, SqlError> {
-    let statements = text::split_in(query.as_bytes(), Default::default())?;
-    let parsed = parse(&statements[0])?;
-    let mut session = Session::new(1, Identity::root());
-    session.database = Some("d".into());
-    Binder::new(tables, &session, 0, &parsed).bind_statement()
-}
-
-/// Binds a statement, with the table.
-pub fn bind(query: &str) -> Result<Statement, SqlError> {
-    bind_in(query, &|name| match name {
-        "d.t" => Some(table()),
-        "d.u" => Some(indexed()),
-        "d.w" => Some(placed()),
-        "d.q" => Some(unique()),
-        "d.f" => Some(texts()),
-        _ => None,
-    })
 }
 
 pub(super) fn number(query: &str) -> u16 {
@@ -207,7 +142,7 @@ fn collations_are_shown() {
             format!("CREATE TABLE d.x (a CHAR PRIMARY KEY, b TEXT COLLATE utf8mb4_general_ci) {options}");
         table_of(&text).columns.iter().map(|column| column.collation).collect::<Vec<_>>()
     };
-    use twofold_proto::collation::Collation::*;
+    use twofold_proto::row::collation::Collation::*;
     assert_eq!(collations(""), [AiCi, GeneralCi]);
     assert_eq!(collations("CHARSET=utf8mb4 COLLATE=utf8mb4_bin"), [PaddedBinary, GeneralCi]);
 }
@@ -215,7 +150,7 @@ fn collations_are_shown() {
 /// By what the texts of a condition compare.
 #[test]
 fn the_strongest_collation_decides() {
-    use twofold_proto::collation::Collation::*;
+    use twofold_proto::row::collation::Collation::*;
     let cases = [
         ("ci = 'x'", Some(AiCi)),
         ("'x' = bin", Some(Binary)),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_accounts::{account::AccountStatement, name::TableName};
 
 pub use super::queries::evaluation::{

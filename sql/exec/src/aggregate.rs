@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, format::ClusterVersion};
+use twofold_proto::{format::ClusterVersion, row::collation::Collation};
 use twofold_sql_bind::tree::follows_input;
 use twofold_sql_plan::operators::{Aggregation, AggregationRole, Node, Plan};
 

@@ -7,7 +7,7 @@
 use std::{ops::Range, time::Duration};
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{ids::Epoch, replication::SITES_MAX};
+use twofold_proto::{catalog::replication::SITES_MAX, ids::Epoch};
 
 /// How long an API node relies on what it last saw of a counter. A statement that resets a counter waits this long.
 pub const LEASE: Duration = Duration::from_millis(50);

@@ -19,14 +19,15 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{
+        schema::{Index, Schema},
+        stored_program::TriggerEvent,
+    },
     failure::Failure,
     format::ClusterVersion,
     ids::{TableId, TableSet},
     message::{Optimistic, WhenLocked},
-    metadata_lock::Intent,
-    operation::Operation,
-    schema::{Index, Schema},
-    stored_program::TriggerEvent,
+    operation::{Operation, metadata_lock::Intent},
 };
 use twofold_sql_bind::system::table::SystemTable;
 use twofold_sql_plan::statistics::TableStatistics;
@@ -80,7 +81,7 @@ pub trait Backend {
         self.snapshot(tables)
     }
 
-    /// Runs [lookups](twofold_proto::unique::Lookups::Rows): in the open transaction if they lock, and otherwise outside it. `None`
+    /// Runs [lookups](twofold_proto::catalog::unique::Lookups::Rows): in the open transaction if they lock, and otherwise outside it. `None`
     /// means that the caller must take any deferred hold, and read the entries and the rows itself.
     fn look_up<'a>(
         &'a mut self,
@@ -92,7 +93,7 @@ pub trait Backend {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Commits an [upsert](twofold_proto::unique::Lookups::Upsert) as a transaction of its own. `None` means that it has had no effect.
+    /// Commits an [upsert](twofold_proto::catalog::unique::Lookups::Upsert) as a transaction of its own. `None` means that it has had no effect.
     fn upsert<'a>(
         &'a mut self,
         _operations: &'a [Operation],

@@ -3,8 +3,10 @@
 use twofold_cluster_client::request::Results;
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
-    constraint::ReferentialAction, error::ErrorCode, failure::Failure, operation::Operation,
-    result::ResultCode,
+    catalog::constraint::ReferentialAction,
+    error::ErrorCode,
+    failure::Failure,
+    operation::{Operation, result::ResultCode},
 };
 use twofold_sql_bind::tree::BoundTable;
 

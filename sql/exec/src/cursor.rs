@@ -12,15 +12,17 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::Index,
     error::Error,
     ids::{PartitionId, Version},
-    index::{EntryRange, truncation},
-    locking_scan::{self, Claim, Contended, LockingProgram},
     message::WhenLocked,
-    metadata_lock::Intent,
-    operation::{BodyRef, LockMode, Projection},
-    result::{ResultCode, ResultRef},
-    schema::Index,
+    operation::{
+        BodyRef, LockMode, Projection,
+        locking_scan::{self, Claim, Contended, LockingProgram},
+        metadata_lock::Intent,
+        result::{ResultCode, ResultRef},
+    },
+    row::index::{EntryRange, truncation},
     wire::Reader as Bytes,
 };
 use twofold_sql_bind::table::rows;

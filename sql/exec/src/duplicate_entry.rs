@@ -2,17 +2,21 @@
 
 use twofold_expr::error::SqlError;
 use twofold_proto::{
-    catalog::IndexRole,
+    catalog::{
+        IndexRole,
+        schema::{ColumnType, Index, Schema},
+        unique::entry_values,
+    },
     operation::{Change, Operation, OperationRef},
-    row::RowRef,
-    schema::{ColumnType, Index, Schema},
-    unique::entry_values,
-    value::{Value, ValueRef},
+    row::{
+        RowRef,
+        value::{Value, ValueRef},
+    },
     wire::Reader,
 };
 use twofold_sql_bind::{PRIMARY, table::rows, tree::BoundTable};
 
-/// `entry` is the text of the conflicting entry, as [`twofold_proto::unique::entry_text`] gives it.
+/// `entry` is the text of the conflicting entry, as [`twofold_proto::catalog::unique::entry_text`] gives it.
 pub(super) fn duplicate_entry(
     table: &BoundTable,
     index: &Index,

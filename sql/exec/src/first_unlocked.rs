@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use twofold_expr::{batch::Batch, error::SqlError, expression::tree::Expr, types::SqlType, value::Datum};
 use twofold_proto::{
-    key::encode_key, message::WhenLocked, operation::LockMode, schema::ColumnType, value::ValueRef,
+    catalog::schema::ColumnType,
+    message::WhenLocked,
+    operation::LockMode,
+    row::{key::encode_key, value::ValueRef},
 };
 use twofold_sql_bind::{
     rewrite::conditions::integer,

@@ -1,4 +1,4 @@
-//! Turns equality lookups in a [global index](twofold_proto::global_index) into reads by primary key.
+//! Turns equality lookups in a [global index](twofold_proto::catalog::global_index) into reads by primary key.
 //!
 //! The index is also an ordered one at every worker, which serves everything else: other ranges, frequent values, locking reads, and
 //! transactions that have written the table.
@@ -11,14 +11,15 @@ use twofold_cluster_client::{
 };
 use twofold_expr::error::SqlError;
 use twofold_proto::{
+    catalog::{
+        global_index::{self, Equality},
+        schema::{Index, Schema},
+        unique::ROW_COLUMN,
+    },
     error::{Error, ErrorCode},
-    filter::FilterBuilder,
-    global_index::{self, Equality},
     ids::PartitionId,
-    index::EntryRange,
-    operation::LockMode,
-    schema::{Index, Schema},
-    unique::ROW_COLUMN,
+    operation::{LockMode, filter::FilterBuilder},
+    row::index::EntryRange,
 };
 use twofold_sql_plan::operators::Scan;
 

@@ -15,14 +15,12 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{replication::Role, stored_program::TriggerEvent},
     error::ErrorCode,
     failure::Failure,
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
-    operation::{Operation, OperationKind},
-    replication::Role,
-    result::ResultCode,
-    stored_program::TriggerEvent,
-    value::Value,
+    operation::{Operation, OperationKind, result::ResultCode},
+    row::value::Value,
 };
 use twofold_sql_bind::{
     row_expiry,

@@ -6,14 +6,12 @@
 use twofold_cluster_client::request::{End, Results};
 use twofold_expr::error::SqlError;
 use twofold_proto::{
+    catalog::unique::{duplicate, entry_keys},
     error::{Error, ErrorCode},
     failure::Failure,
     message::WhenLocked,
-    operation::{LockMode, Operation, OperationKind},
-    range_lock::Release,
-    result::ResultCode,
+    operation::{LockMode, Operation, OperationKind, range_lock::Release, result::ResultCode},
     row::RowRef,
-    unique::{duplicate, entry_keys},
 };
 use twofold_sql_bind::tree::BoundTable;
 

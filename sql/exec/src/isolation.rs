@@ -5,8 +5,9 @@ use std::rc::Rc;
 use twofold_cluster_client::request::Isolation;
 use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
-    error::ErrorCode, locking_scan::Contended, message::WhenLocked, metadata_lock::Intent,
-    operation::LockMode,
+    error::ErrorCode,
+    message::WhenLocked,
+    operation::{LockMode, locking_scan::Contended, metadata_lock::Intent},
 };
 use twofold_sql_bind::rewrite::conditions::contains;
 use twofold_sql_plan::{operators::Scan, statement::Footprint};

@@ -7,11 +7,9 @@ use twofold_cluster_client::{
 };
 use twofold_expr::expression::{Context, tree::Expr};
 use twofold_proto::{
-    filter::FilterBuilder,
-    key::distribution_hash,
-    metadata_lock::Binding,
-    operation::{LockMode, OperationKind, OperationRef},
-    schema::Schema,
+    catalog::schema::Schema,
+    operation::{LockMode, OperationKind, OperationRef, filter::FilterBuilder, metadata_lock::Binding},
+    row::key::distribution_hash,
 };
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 use twofold_sql_plan::{
@@ -80,6 +78,7 @@ impl KeyRead {
         })
     }
 
+    /// The table that it reads.
     pub fn schema(&self) -> &Schema {
         &self.table.schema
     }

@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use twofold_cluster_client::request::Results;
 use twofold_expr::program::RowExpressions;
 use twofold_proto::{
-    constraint::CascadedRow,
+    catalog::{constraint::CascadedRow, schema::Schema},
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate_with},
     failure::Failure,
     ids::{TableId, Version},
-    operation::{Change, Operation, OperationKind, OperationRef},
-    range_lock::Release,
-    range_write,
-    result::{ResultRef, ReturnedRow},
+    operation::{
+        Change, Operation, OperationKind, OperationRef,
+        evaluate::{Action, CurrentRow, evaluate_with},
+        range_lock::Release,
+        range_write,
+        result::{ResultRef, ReturnedRow},
+    },
     row::RowRef,
-    schema::Schema,
     time::ClusterTime,
     wire::Reader,
 };
@@ -98,6 +99,7 @@ impl LockedRows {
         &self.deferred[self.carriers.len()..]
     }
 
+    /// Whether an update is still deferred.
     pub fn has_unsent(&self) -> bool {
         !self.unsent().is_empty()
     }

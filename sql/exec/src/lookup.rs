@@ -11,7 +11,7 @@ use twofold_expr::{
     program::tree::KeyFilter,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_bind::rewrite::conditions::column;
 use twofold_sql_plan::{
     access_path::has_collation,

@@ -8,7 +8,7 @@ use twofold_expr::{
     error::SqlError,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_plan::operators::Scan;
 
 use super::{

@@ -6,16 +6,15 @@
 
 use twofold_cluster_client::request::{End, Results};
 use twofold_proto::{
-    constraint::Relation,
+    catalog::{
+        constraint::Relation,
+        schema::Schema,
+        unique::{encode_entry_key, entries_table},
+    },
     error::ErrorCode,
     failure::Failure,
-    key::encode_key,
-    metadata_lock::Intent,
-    operation::{Assignment, Change, LockMode, Operation, OperationKind},
-    row::RowRef,
-    schema::Schema,
-    unique::{encode_entry_key, entries_table},
-    value::ValueRef,
+    operation::{Assignment, Change, LockMode, Operation, OperationKind, metadata_lock::Intent},
+    row::{RowRef, key::encode_key, value::ValueRef},
 };
 
 use super::{Entered, Env, LockUse, Position, Route, insert_order::has_row, unique::entry_read};

@@ -12,10 +12,12 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::Error,
-    evaluate::EXPRESSION_COLUMN,
-    filter::{Comparison, FilterBuilder},
-    operation::{Change, Operation, OperationKind},
-    value::Value,
+    operation::{
+        Change, Operation, OperationKind,
+        evaluate::EXPRESSION_COLUMN,
+        filter::{Comparison, FilterBuilder},
+    },
+    row::value::Value,
 };
 use twofold_sql_bind::{
     Answer,

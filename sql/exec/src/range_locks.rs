@@ -6,15 +6,17 @@
 use twofold_cluster_client::scan::{self, Ranges};
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::Error,
-    filter::FilterBuilder,
-    index::EntryRange,
     limits::REQUEST_OPERATIONS_MAX,
-    locking_scan::{Candidate, Contended, LockingProgram},
     message::WhenLocked,
-    metadata_lock::Intent,
-    operation::{LockMode, Operation},
-    schema::Schema,
+    operation::{
+        LockMode, Operation,
+        filter::FilterBuilder,
+        locking_scan::{Candidate, Contended, LockingProgram},
+        metadata_lock::Intent,
+    },
+    row::index::EntryRange,
 };
 use twofold_sql_plan::operators::Scan;
 

@@ -9,15 +9,17 @@ use twofold_cluster_client::request::End;
 use twofold_expr::{error::SqlError, expression::tree::Expr};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    filter::{Comparison, FilterBuilder},
     ids::{IndexId, PartitionId, Version},
-    index::EntryRange,
     limits::ROW_BYTES_MAX,
-    locking_scan::Contended,
-    metadata_lock::Intent,
-    operation::{LockMode, Operation, OperationKind},
+    operation::{
+        LockMode, Operation, OperationKind,
+        filter::{Comparison, FilterBuilder},
+        locking_scan::Contended,
+        metadata_lock::Intent,
+        range_write::{self, RangeResult},
+    },
     placement::KeyHash,
-    range_write::{self, RangeResult},
+    row::index::EntryRange,
 };
 use twofold_sql_plan::{
     Access, Wish,

@@ -17,14 +17,11 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::Error,
-    filter::FilterBuilder,
     ids::PartitionId,
-    index::EntryRange,
-    key::distribution_hash,
-    operation::LockMode,
-    result::ResultRef,
-    schema::{Index, Schema},
+    operation::{LockMode, filter::FilterBuilder, result::ResultRef},
+    row::{index::EntryRange, key::distribution_hash},
     wire::Reader as Bytes,
 };
 use twofold_sql_bind::{table::rows, tree::BoundTable};

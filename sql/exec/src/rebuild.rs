@@ -15,15 +15,17 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{Epoch, TableId},
-    index::EntryRange,
     limits::TRANSACTION_BYTES_MAX,
     message::{CatalogChange, Outcome, Status, Swap, changes_program},
-    operation::{Operation, OperationKind},
-    result::{ResultCode, ResultRef},
-    schema::Schema,
+    operation::{
+        Operation, OperationKind,
+        result::{ResultCode, ResultRef},
+    },
+    row::index::EntryRange,
     wire::Reader,
 };
 use twofold_sql_bind::tree::Conversion;
@@ -112,6 +114,7 @@ pub struct Rebuild {
     pub now: i64,
 }
 
+/// The error for rows that would have no partition.
 pub fn uncovered_rows() -> SqlError {
     SqlError::new(codes::NO_PARTITION_FOR_VALUE, "Table has no partition for some existing values")
 }

@@ -7,12 +7,11 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::Error,
     limits::VALUE_BYTES_MAX,
-    operation::{Columns, Operation, OperationKind},
-    result::ResultRef,
-    schema::Schema,
-    value::ValueRef,
+    operation::{Columns, Operation, OperationKind, result::ResultRef},
+    row::value::ValueRef,
     wire::Reader,
 };
 use twofold_redis::{

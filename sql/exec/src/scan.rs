@@ -12,8 +12,10 @@ use twofold_expr::{
     },
 };
 use twofold_proto::{
-    error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, message::WhenLocked,
-    operation::LockMode,
+    error::counted,
+    message::WhenLocked,
+    operation::{LockMode, filter::FilterBuilder},
+    row::{index::EntryRange, key::distribution_hash},
 };
 use twofold_sql_bind::{
     rewrite::conditions::{contains, fold},

@@ -18,12 +18,10 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema},
     ids::IndexId,
-    index::EntryRange,
-    key::encode_key,
-    schema::{ColumnType, Schema},
+    row::{index::EntryRange, key::encode_key, value::ValueRef},
     search::{Method, Search, SearchTerm, TERMS_MAX, centroids, elements},
-    value::ValueRef,
 };
 use twofold_sql_bind::rewrite::conditions::column;
 use twofold_sql_plan::{

@@ -16,8 +16,12 @@ use twofold_expr::{
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::{
-    error::Error, filter::FilterBuilder, ids::PartitionId, index::EntryRange, operation::LockMode,
-    result::ResultRef, schema::Index, value::Value, wire::Reader as Bytes,
+    catalog::schema::Index,
+    error::Error,
+    ids::PartitionId,
+    operation::{LockMode, filter::FilterBuilder, result::ResultRef},
+    row::{index::EntryRange, value::Value},
+    wire::Reader as Bytes,
 };
 use twofold_sql_bind::rewrite::conditions::{all_columns, column};
 use twofold_sql_plan::{

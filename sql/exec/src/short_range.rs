@@ -13,9 +13,11 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::{Collation, bytes_prefix},
     error::Error,
-    value::{RawValue, ValueRef},
+    row::{
+        collation::{Collation, bytes_prefix},
+        value::{RawValue, ValueRef},
+    },
 };
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 use twofold_sql_plan::operators::{Node, Plan};

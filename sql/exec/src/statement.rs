@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
     expressions::variable_copies::VariableCopies,
@@ -79,7 +79,7 @@ pub struct Origin {
     /// The catalog's version.
     pub catalog: u64,
     /// The tables that the statement uses, each once.
-    pub tables: Vec<std::sync::Arc<twofold_proto::schema::Schema>>,
+    pub tables: Vec<std::sync::Arc<twofold_proto::catalog::schema::Schema>>,
     /// Whether it uses only rows that it names by their keys, once an execution has found out.
     pub is_by_key: OnceCell<bool>,
     /// Likewise, whether it only updates or deletes keys or ranges of one table.
@@ -442,7 +442,7 @@ pub(super) async fn write_row(
 }
 
 async fn analyze(
-    tables: &[(TableName, Option<std::sync::Arc<twofold_proto::schema::Schema>>)],
+    tables: &[(TableName, Option<std::sync::Arc<twofold_proto::catalog::schema::Schema>>)],
     backend: &mut dyn Backend,
     writer: &mut dyn ResultWriter,
 ) -> Flow {

@@ -7,8 +7,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::Error,
-    result::{ResultRef, ReturnedRow},
-    value::{RawValue, ValueRef},
+    operation::result::{ResultRef, ReturnedRow},
+    row::value::{RawValue, ValueRef},
     wire::Reader,
 };
 use twofold_sql_bind::tree::BoundTable;

@@ -7,15 +7,17 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::WhenLocked,
-    operation::{Change, Columns, LockMode, Operation, OperationKind, OperationRef},
-    range_lock::Release,
-    result::{Refusal, ResultCode, ResultRef},
-    schema::Schema,
+    operation::{
+        Change, Columns, LockMode, Operation, OperationKind, OperationRef,
+        range_lock::Release,
+        result::{Refusal, ResultCode, ResultRef},
+    },
     wire::Reader,
 };
 use twofold_sql_bind::{table::rows, tree::BoundTable};

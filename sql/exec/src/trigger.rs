@@ -12,10 +12,10 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::stored_program::TriggerEvent,
     error::Error,
     operation::{Operation, OperationKind},
-    stored_program::TriggerEvent,
-    value::Value,
+    row::value::Value,
 };
 use twofold_sql_bind::{
     table::rows,

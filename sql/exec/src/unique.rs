@@ -9,18 +9,20 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{
+        schema::{Index, Schema},
+        stored_program::TriggerEvent,
+        unique::{LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
+    },
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     message::WhenLocked,
-    metadata_lock::Intent,
-    operation::{Columns, LockMode, Operation, OperationKind},
-    result::ResultRef,
-    row::encode_row,
-    schema::{Index, Schema},
-    stored_program::TriggerEvent,
-    unique::{LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
-    value::{Value, ValueRef},
+    operation::{Columns, LockMode, Operation, OperationKind, metadata_lock::Intent, result::ResultRef},
+    row::{
+        encode_row,
+        value::{Value, ValueRef},
+    },
     wire::Reader,
 };
 use twofold_sql_bind::{
@@ -66,6 +68,7 @@ pub(super) fn entries_of(table: &BoundTable, index: usize) -> Result<Schema, Err
     entry_table(&table.schema.indexes[index])
 }
 
+/// The table of a unique index's entries.
 pub fn entry_table(index: &Index) -> Result<Schema, Error> {
     let entries = entries_table(index).map(Schema::new);
     let none = || Error::new(ErrorCode::Internal, "the index is not unique");
@@ -407,7 +410,7 @@ impl Env<'_> {
         for (place, index) in table.schema.indexes.iter().enumerate().filter(is_kept) {
             let columns: Vec<_> =
                 index.columns.iter().map(|&column| values[usize::from(column)].borrowed()).collect();
-            let keys = twofold_proto::unique::entry_keys(&table.schema, index, &columns);
+            let keys = twofold_proto::catalog::unique::entry_keys(&table.schema, index, &columns);
             for entry in keys.map_err(|refusal| refusal.error(&table.schema, Some(&key)))? {
                 reads.push(entry_read(&entries_of(table, place)?, &entry, LockMode::Exclusive)?);
                 entries.push((place, entry));

@@ -4,9 +4,8 @@ use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
     error::Error,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    operation::{Change, Columns, LockMode, Operation, OperationKind},
-    result::ResultRef,
-    value::{Value, ValueRef},
+    operation::{Change, Columns, LockMode, Operation, OperationKind, result::ResultRef},
+    row::value::{Value, ValueRef},
     wire::Reader,
 };
 use twofold_sql_bind::{table::rows, tree::BoundTable};

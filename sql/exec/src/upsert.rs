@@ -10,14 +10,14 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{
+        schema::Schema,
+        unique::{LOOKUPS_AT_ONCE, entry_keys},
+    },
     error::Error,
-    filter::Comparison,
     message::WhenLocked,
-    operation::{Columns, LockMode, Operation, OperationKind},
-    result::ResultCode,
-    schema::Schema,
-    unique::{LOOKUPS_AT_ONCE, entry_keys},
-    value::Value,
+    operation::{Columns, LockMode, Operation, OperationKind, filter::Comparison, result::ResultCode},
+    row::value::Value,
 };
 use twofold_sql_bind::{rewrite::conditions::contains, table::rows, tree::BoundTable};
 use twofold_sql_plan::tally::{Effect, RowId};

@@ -10,9 +10,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::Error,
-    operation::{Change, Operation, OperationKind},
-    result::ResultCode,
-    value::Value,
+    operation::{Change, Operation, OperationKind, result::ResultCode},
+    row::value::Value,
 };
 use twofold_sql_bind::{
     rewrite::conditions::contains,

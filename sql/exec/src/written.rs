@@ -9,8 +9,11 @@ use std::{
 use twofold_cluster_client::request::Results;
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
-    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, range_write::RangeResult,
-    result::ResultRef, routine::RoutineResult, schema::Schema, wire::Reader,
+    catalog::{constraint::CascadedRow, schema::Schema},
+    ids::TableId,
+    operation::{Operation, range_write::RangeResult, result::ResultRef, routine::RoutineResult},
+    row::index::EntryRange,
+    wire::Reader,
 };
 
 /// The memory of one transaction's keys.

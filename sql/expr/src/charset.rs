@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use twofold_proto::collation::{Collation, LATIN1_HIGH};
+use twofold_proto::row::collation::{Collation, LATIN1_HIGH};
 
 use super::{
     collation,

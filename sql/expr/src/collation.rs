@@ -3,7 +3,7 @@
 
 use twofold_proto::{
     catalog::ColumnDef,
-    collation::{Collation, Repertoire, Strength},
+    row::collation::{Collation, Repertoire, Strength},
 };
 
 use super::error::{SqlError, codes};

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, fmt};
 
-use twofold_proto::value::{wide_bytes, wide_number};
+use twofold_proto::row::value::{wide_bytes, wide_number};
 
 use super::wide::Wide;
 

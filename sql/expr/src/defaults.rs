@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     catalog::ColumnDef,
-    value::{Value, ValueRef},
+    row::value::{Value, ValueRef},
 };
 
 use crate::{declared::Declared, temporal, time_zone::TimeZone, types::SqlType};

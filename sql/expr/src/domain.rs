@@ -1,10 +1,12 @@
 //! The values of a column's SQL type, which can be fewer than its storage holds. Writers other than SQL are held to them.
 
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
+    catalog::{
+        ColumnDef, DeclaredType,
+        schema::{ColumnType, Schema},
+    },
     error::{Error, ErrorCode},
-    schema::{ColumnType, Schema},
-    value::{Value, ValueRef},
+    row::value::{Value, ValueRef},
 };
 
 use crate::{
@@ -137,7 +139,7 @@ fn is_in_calendar(at: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use twofold_proto::schema::{Column, Table};
+    use twofold_proto::catalog::schema::{Column, Table};
 
     use super::*;
 

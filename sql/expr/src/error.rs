@@ -867,9 +867,9 @@ impl SqlError {
         SqlError::new(codes::DUPLICATE_KEY, format!("Duplicate entry '{values}' for key '{table}.{key}'"))
     }
 
-    /// Likewise, of a unique index; `values` as [`twofold_proto::unique::entry_text`] has them.
+    /// Likewise, of a unique index; `values` as [`twofold_proto::catalog::unique::entry_text`] has them.
     pub fn duplicate_values(values: &str, table: &str, key: &str) -> SqlError {
-        SqlError::duplicate_entry(&twofold_proto::unique::entry_values(values).join("-"), table, key)
+        SqlError::duplicate_entry(&twofold_proto::catalog::unique::entry_values(values).join("-"), table, key)
     }
 
     /// This version does not do that.

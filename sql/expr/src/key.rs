@@ -6,7 +6,7 @@
 //! Hashes travel between nodes in Bloom filters. Changing [`hash`] therefore needs a new cluster version.
 
 use hashbrown::{HashTable, hash_table::Entry};
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use crate::{
     batch::Batch,

@@ -10,7 +10,7 @@ pub const DAY: i64 = 86_400_000_000;
 pub const ZERO_DAY: i32 = -719_560;
 /// `0000-00-00 00:00:00`, in microseconds since 1970.
 pub const ZERO: i64 = ZERO_DAY as i64 * DAY;
-const _: () = assert!(ZERO == twofold_proto::way_back::ZERO_TIMESTAMP);
+const _: () = assert!(ZERO == twofold_proto::catalog::way_back::ZERO_TIMESTAMP);
 /// The first day after those that there are: years are 1 to 9999.
 const YEARS: std::ops::RangeInclusive<i64> = 1..=9999;
 

@@ -43,7 +43,7 @@ impl TimeZone {
     }
 
     /// The zone of SET GLOBAL.
-    pub fn global(globals: &twofold_proto::globals::Globals) -> TimeZone {
+    pub fn global(globals: &twofold_proto::catalog::globals::Globals) -> TimeZone {
         globals.time_zone().and_then(TimeZone::parse).unwrap_or_default()
     }
 

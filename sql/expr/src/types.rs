@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use twofold_proto::{limits::ROW_BYTES_MAX, schema::ColumnType};
+use twofold_proto::{catalog::schema::ColumnType, limits::ROW_BYTES_MAX};
 
 use super::{decimal, kind::Kind, wide};
 

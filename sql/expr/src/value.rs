@@ -2,7 +2,10 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::{collation::Collation, schema::ColumnType, value::ValueRef};
+use twofold_proto::{
+    catalog::schema::ColumnType,
+    row::{collation::Collation, value::ValueRef},
+};
 
 use super::{
     decimal::Decimal,

@@ -10,8 +10,8 @@ use twofold_expr::{
     value::{Datum, number_prefix},
 };
 use twofold_proto::{
-    collation::Collation, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
-    value::ValueRef,
+    catalog::{schema::ColumnType, unique::encode_entry_key},
+    row::{collation::Collation, index::truncation, key::encode_key, value::ValueRef},
 };
 use twofold_sql_bind::tree::BoundTable;
 

@@ -6,7 +6,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{operation::Change, value::ValueRef};
+use twofold_proto::{operation::Change, row::value::ValueRef};
 use twofold_sql_bind::{rewrite::conditions::all_columns, table::rows, tree::BoundTable};
 
 /// The values that assignments read, with NULL for those of the row that changes.
@@ -61,7 +61,8 @@ fn sum(
         (SqlType::Integer { .. } | SqlType::Bool, Datum::Int(_) | Datum::UInt(_)) => datum.to_i128(),
         _ => None,
     };
-    let kept_as_bool = table.schema.columns[column].column_type == twofold_proto::schema::ColumnType::Bool;
+    let kept_as_bool =
+        table.schema.columns[column].column_type == twofold_proto::catalog::schema::ColumnType::Bool;
     let medium = matches!(table.sql_type(column), SqlType::Integer { bytes: 3, .. });
     let signed = scaled.map(|value| if *operator == Binary::Subtract { -value } else { value });
     let signed = signed.and_then(|value| i64::try_from(value).ok()).filter(|_| !kept_as_bool && !medium);

@@ -8,7 +8,7 @@ use twofold_expr::{
     key::Fold,
     types::SqlType,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_bind::{
     self as bind,
     rewrite::conditions::integer,

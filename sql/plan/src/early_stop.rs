@@ -4,7 +4,7 @@
 //! the API node, whereas an unordered scan can be reduced on the data nodes. So this pays only if the runs are short.
 
 use twofold_expr::{aggregate::AggregateKind, expression::tree::Expr, group::aggregate::Grouping, key::Fold};
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_bind::rewrite::conditions::column;
 
 use super::{

@@ -11,10 +11,12 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    index::EntryRange,
-    key::hash_distribution_key,
-    schema::ColumnType,
-    value::{Value, ValueRef},
+    catalog::schema::ColumnType,
+    row::{
+        index::EntryRange,
+        key::hash_distribution_key,
+        value::{Value, ValueRef},
+    },
 };
 
 use super::{

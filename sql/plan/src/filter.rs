@@ -7,8 +7,8 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    filter::{Comparison, FilterBuilder},
-    value::ValueRef,
+    operation::filter::{Comparison, FilterBuilder},
+    row::value::ValueRef,
 };
 use twofold_sql_bind::tree::BoundTable;
 
@@ -94,7 +94,7 @@ fn condition(
             let mut list = FilterBuilder::new();
             let pushed = conjunction(table, parts, context, &mut list, deeper)?;
             if pushed > Pushed::Nothing {
-                builder.condition(&twofold_proto::filter::Condition::All(list.filter()));
+                builder.condition(&twofold_proto::operation::filter::Condition::All(list.filter()));
             }
             Ok(pushed)
         }
@@ -108,9 +108,9 @@ fn condition(
                 if least == Pushed::Nothing || is_too_large(&list) {
                     return Ok(Pushed::Nothing);
                 }
-                list.condition(&twofold_proto::filter::Condition::All(one.filter()));
+                list.condition(&twofold_proto::operation::filter::Condition::All(one.filter()));
             }
-            builder.condition(&twofold_proto::filter::Condition::Any(list.filter()));
+            builder.condition(&twofold_proto::operation::filter::Condition::Any(list.filter()));
             Ok(least)
         }
         Expr::Unary(Unary::IsNull, inner) => Ok(match &**inner {
@@ -147,7 +147,7 @@ fn condition(
                     comparison(table, *column, Binary::GreaterOrEqual, &bounds.0, context, &mut list)?;
                 let most = comparison(table, *column, Binary::LessOrEqual, &bounds.1, context, &mut list)?;
                 if least.max(most) > Pushed::Nothing {
-                    builder.condition(&twofold_proto::filter::Condition::All(list.filter()));
+                    builder.condition(&twofold_proto::operation::filter::Condition::All(list.filter()));
                 }
                 Ok(match (least, most) {
                     (Pushed::All, Pushed::All) => Pushed::All,
@@ -168,7 +168,7 @@ fn condition(
                     };
                     list.compare(*column as u16, Comparison::Equal, &value);
                 }
-                builder.condition(&twofold_proto::filter::Condition::Any(list.filter()));
+                builder.condition(&twofold_proto::operation::filter::Condition::Any(list.filter()));
                 Ok(Pushed::All)
             }
             _ => Ok(Pushed::Nothing),
@@ -183,7 +183,7 @@ fn condition(
                         return Ok(Pushed::Nothing);
                     }
                 }
-                builder.condition(&twofold_proto::filter::Condition::Any(list.filter()));
+                builder.condition(&twofold_proto::operation::filter::Condition::Any(list.filter()));
                 Ok(Pushed::All)
             }
             _ => Ok(Pushed::Nothing),

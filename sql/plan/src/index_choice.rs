@@ -6,7 +6,7 @@ use twofold_expr::{
     expression::{Binary, Context, tree::Expr},
     program::skip::skipping_column,
 };
-use twofold_proto::{index::truncation, operation::LockMode};
+use twofold_proto::{operation::LockMode, row::index::truncation};
 use twofold_sql_bind::rewrite::conditions::{fold, implied, reads_column, reads_only};
 
 use super::{
@@ -35,6 +35,7 @@ pub const WORKER_SKIP: f64 = 16.0 * SEEK;
 
 /// What a scan is expected to do.
 pub struct ScanEstimate {
+    /// The estimated number of rows.
     pub rows: f64,
     /// Without sending the rows.
     pub cost: f64,

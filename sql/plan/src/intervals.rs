@@ -13,9 +13,11 @@ use twofold_expr::{
     expression::{Context, tree::Expr},
 };
 use twofold_proto::{
-    index::{EntryRange, truncation},
-    schema::Index,
-    value::{Value, ValueRef},
+    catalog::schema::Index,
+    row::{
+        index::{EntryRange, truncation},
+        value::{Value, ValueRef},
+    },
 };
 use twofold_sql_bind::{rewrite::conditions::reads_column, tree::BoundTable};
 
@@ -37,7 +39,9 @@ const VALUE_CONDITIONS_MAX: usize = 64;
 /// The settings of a derivation.
 #[derive(Clone, Copy)]
 pub struct Derivation<'d> {
+    /// The table.
     pub table: &'d BoundTable,
+    /// One of its indexes.
     pub index: &'d Index,
     /// A condition that needs more ranges than this is left to the filter.
     pub ranges_max: usize,
@@ -45,6 +49,7 @@ pub struct Derivation<'d> {
     pub allows_exclusions: bool,
     /// A column whose NULLs are not wanted.
     pub not_null: Option<usize>,
+    /// The context in which bounds are evaluated.
     pub context: &'d Context<'d>,
 }
 

@@ -7,7 +7,7 @@ use twofold_expr::{
     key::Fold,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_bind::rewrite::conditions::{
     column, correlating_equality, hash_equality, implied, reads_any, reads_only, rejects_nulls, split,
 };

@@ -47,6 +47,9 @@ pub mod tally;
 pub mod zones;
 
 #[cfg(test)]
+#[path = "../../bind/src/test_tables.rs"]
+mod test_tables;
+#[cfg(test)]
 mod tests;
 
 pub use access_path::{Access, Unique};

@@ -4,7 +4,10 @@
 //! contracts several characters into one weight, so the prefix ends before any character that could take part in that.
 
 use twofold_expr::value::Datum;
-use twofold_proto::{collation::Collation, schema::ColumnType, value::Value};
+use twofold_proto::{
+    catalog::schema::ColumnType,
+    row::{collation::Collation, value::Value},
+};
 use twofold_sql_bind::tree::BoundTable;
 
 /// A longer prefix would hardly narrow the search.

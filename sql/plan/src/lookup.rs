@@ -6,12 +6,13 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{schema::ColumnType, unique::encode_entry_key},
     ids::PartitionId,
-    index::EntryRange,
-    key::{encode_key, hash_distribution_key},
-    schema::ColumnType,
-    unique::encode_entry_key,
-    value::Value,
+    row::{
+        index::EntryRange,
+        key::{encode_key, hash_distribution_key},
+        value::Value,
+    },
 };
 
 use super::{

@@ -12,7 +12,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
+use twofold_proto::{message::WhenLocked, operation::LockMode, row::collation::Collation};
 use twofold_sql_bind::{
     self as bind, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
     rewrite::{

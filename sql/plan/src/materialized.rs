@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use twofold_expr::{error::SqlError, expression::tree::Expr};
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_bind::{
     Answer,
     rewrite::conditions::{contains, integer, reads_only, split},

@@ -2,7 +2,7 @@
 //! effects of a DELETE from several tables. It has no influence on the join order of our own plan.
 
 use twofold_expr::expression::{Binary, tree::Expr};
-use twofold_proto::constraint::ReferentialAction;
+use twofold_proto::catalog::constraint::ReferentialAction;
 use twofold_sql_bind::{
     rewrite::conditions::{all_columns, column},
     tree::{BoundTable, Given, Item, Modify, Select, Source, Target},

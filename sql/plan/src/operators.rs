@@ -13,7 +13,7 @@ use twofold_expr::{
     group::aggregate::Grouping,
     key::Fold,
 };
-use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
+use twofold_proto::{message::WhenLocked, operation::LockMode, row::collation::Collation};
 pub use twofold_sql_bind::rewrite::conditions::ColumnId;
 use twofold_sql_bind::{
     Answer, IndexHints,

@@ -5,7 +5,7 @@ use twofold_expr::{
     expression::{Binary, Context, Conversion, tree::Expr},
     value::Datum,
 };
-use twofold_proto::key::encode_key;
+use twofold_proto::row::key::encode_key;
 use twofold_sql_bind::tree::BoundTable;
 
 use super::access_path::{Held, as_own, held};

@@ -7,10 +7,12 @@ use twofold_expr::{
     expression::{Context, Unary, tree::Expr},
 };
 use twofold_proto::{
-    index::{EntryRange, truncation},
-    key::hash_distribution_key,
+    catalog::schema::{Index, Schema},
     placement::KeyHash,
-    schema::{Index, Schema},
+    row::{
+        index::{EntryRange, truncation},
+        key::hash_distribution_key,
+    },
 };
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 

@@ -21,6 +21,7 @@ pub(super) const ASSUMED_SHARE: f64 = 0.002;
 
 /// A condition of a scan, and the index that finds all rows for which it holds.
 pub struct Searchable<'s> {
+    /// The index.
     pub index: &'s SearchIndex,
     /// The arguments of [`MATCH`](twofold_expr::search::MATCH) or [`HAS_ELEMENTS`].
     pub arguments: &'s [Expr],

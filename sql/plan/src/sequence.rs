@@ -13,7 +13,7 @@ use twofold_expr::{
     group::aggregate::Aggregate,
     types::SqlType,
 };
-use twofold_proto::constraint::ReferentialAction;
+use twofold_proto::catalog::constraint::ReferentialAction;
 use twofold_sql_bind::{
     rewrite::conditions::{column, contains},
     tree::{
@@ -84,6 +84,7 @@ pub(super) fn without_merged_order(made: &Made) -> Cow<'_, Made> {
     made
 }
 
+/// Whether a foreign key of the table references the table itself.
 pub fn references_itself(table: &BoundTable) -> bool {
     table.schema.constraints().from_children.iter().any(|relation| relation.child == table.schema.id)
 }

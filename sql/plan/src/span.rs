@@ -10,9 +10,9 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    filter::Comparison,
-    schema::ColumnType,
-    value::{Value, ValueRef},
+    catalog::schema::ColumnType,
+    operation::filter::Comparison,
+    row::value::{Value, ValueRef},
 };
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 

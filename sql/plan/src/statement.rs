@@ -10,7 +10,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
+use twofold_proto::{ids::TableSet, message::WhenLocked, operation::LockMode, row::collation::Collation};
 use twofold_sql_bind::{
     Answer, IndexHints,
     rewrite::{

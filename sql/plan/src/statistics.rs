@@ -8,7 +8,7 @@ use twofold_expr::{
     key::KeyTable,
     value::Datum,
 };
-use twofold_proto::schema::{ColumnType, Schema};
+use twofold_proto::catalog::schema::{ColumnType, Schema};
 use twofold_sql_bind::rewrite::conditions::{all_columns, fold};
 
 /// The rows of a sample, if they fit [`SAMPLE_BYTES_MAX`].

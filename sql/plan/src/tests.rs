@@ -8,22 +8,20 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collation,
-    filter::{Condition, Filter, FilterBuilder},
-    key::key_text,
-    operation::Change,
-    unique::entry_text,
+    catalog::unique::entry_text,
+    operation::{
+        Change,
+        filter::{Condition, Filter, FilterBuilder},
+    },
+    row::{collation::Collation, key::key_text},
 };
-use twofold_sql_bind::{
-    tests::bind,
-    tree::{BoundTable, Select, Statement},
-};
+use twofold_sql_bind::tree::{BoundTable, Select, Statement};
 
 use super::{
     access_path::{access, has_collation},
     *,
 };
-use crate::filter::push_down;
+use crate::{filter::push_down, test_tables::bind};
 
 fn conditions(filter: Filter<'_>) -> String {
     let texts = filter.conditions().map(|condition| match condition.unwrap() {
@@ -314,5 +312,5 @@ fn deep_conditions_stay_within_what_data_nodes_bear() {
     });
     let planned = plan(&format!("SELECT * FROM t WHERE {deep}"), &[]);
     let depth = planned.matches("any(").count();
-    assert!(depth < twofold_proto::filter::FILTER_DEPTH_MAX, "{planned}");
+    assert!(depth < twofold_proto::operation::filter::FILTER_DEPTH_MAX, "{planned}");
 }

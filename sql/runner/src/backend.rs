@@ -18,15 +18,13 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{TableId, TableSet},
     limits::LARGE_ROW_BYTES_MAX,
     message::WhenLocked,
-    metadata_lock::Binding,
-    operation::{LARGE_OPERATION_BODY_MAX, LockMode, Operation},
-    range_write,
-    schema::{Index, Schema},
+    operation::{LARGE_OPERATION_BODY_MAX, LockMode, Operation, metadata_lock::Binding, range_write},
 };
 use twofold_sql_bind::{system::table::SystemTable, tree::Statement};
 use twofold_sql_exec::{

@@ -15,13 +15,15 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{ColumnDef, TableDef},
+    catalog::{
+        ColumnDef, TableDef,
+        mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
+        schema::{Column, ColumnType, Schema, Table},
+        way_back::WayBack,
+    },
     error::Error,
-    mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
-    schema::{Column, ColumnType, Schema, Table},
+    row::value::Value,
     time::ClusterTime,
-    value::Value,
-    way_back::WayBack,
 };
 use twofold_sql_accounts::privilege::Privilege;
 use twofold_sql_bind::{TableAlteration, WriterZones, keeps_meaning, table_text::TableText};

@@ -16,16 +16,16 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
+    catalog::schema::{Index, Schema},
     error::{Error, ErrorCode},
-    filter::{Comparison, FilterBuilder},
     ids::{Epoch, TableId},
-    index::EntryRange,
-    operation::{Change, Columns, Operation, OperationKind},
-    result::{ResultCode, ResultRef},
-    row::encode_row,
-    schema::{Index, Schema},
+    operation::{
+        Change, Columns, Operation, OperationKind,
+        filter::{Comparison, FilterBuilder},
+        result::{ResultCode, ResultRef},
+    },
+    row::{encode_row, index::EntryRange, value::ValueRef},
     time::Time,
-    value::ValueRef,
     wire::Reader,
 };
 use twofold_sql_exec::{
@@ -37,7 +37,7 @@ use twofold_stream::replication::counters::{NEXT, definition};
 use super::{Guard, ddl::define, handle::Handle};
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
-const TABLE: &str = twofold_proto::replication::COUNTERS_TABLE;
+const TABLE: &str = twofold_proto::catalog::replication::COUNTERS_TABLE;
 /// The counter of the hidden keys of all tables without a primary key. No table has this id.
 const ROW_IDS: TableId = TableId(0);
 /// Added to that counter. Smaller keys are left to the clients of other protocols, which choose their own.

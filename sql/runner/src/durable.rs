@@ -8,8 +8,8 @@ use twofold_cluster_client::request::{Dependency, Request};
 use twofold_expr::value::Datum;
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorClass},
-    schema::Schema,
 };
 use twofold_sql_bind::{Transaction, tree::Statement};
 use twofold_sql_exec::statement::Compiled;

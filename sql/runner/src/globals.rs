@@ -2,7 +2,7 @@
 
 use twofold_expr::{error::SqlError, expression::Context, time_zone::TimeZone, value::Datum};
 use twofold_proto::{
-    catalog_delta::CatalogDelta,
+    catalog::delta::CatalogDelta,
     error::ErrorCode,
     message::{Catalog, CatalogChange},
 };

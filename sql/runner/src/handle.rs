@@ -20,11 +20,11 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{Epoch, TableSet},
     message::Optimistic,
-    schema::Schema,
     time::Time,
 };
 use twofold_sql_exec::{IndexScan, Pending, Replies};
@@ -64,7 +64,7 @@ impl Drop for Name {
 
 /// A host, and the scope in which requests run.
 #[derive(Clone)]
-pub(crate) struct Handle {
+pub struct Handle {
     host: Rc<dyn Host>,
     scope: Option<Scope>,
     /// The snapshot of that scope, which stays open while a handle or scan has it.
@@ -312,7 +312,7 @@ fn results(count: u16, answer: Answer) -> Results {
 }
 
 /// See [`Handle::send_early`].
-pub(crate) struct Early {
+pub struct Early {
     host: Rc<dyn Host>,
     ticket: Ticket,
     answer: OnceCell<Answer>,
@@ -351,7 +351,7 @@ pub(super) fn send_aside(host: &dyn Host, request: Request) -> InFlight<'_> {
 
 /// The future of a request's answer.
 #[must_use = "a request need not leave before it is awaited"]
-pub(crate) struct InFlight<'h> {
+pub struct InFlight<'h> {
     host: &'h dyn Host,
     /// `None` once it has been answered.
     ticket: Option<Ticket>,

@@ -16,11 +16,11 @@ use twofold_cluster_client::{
 use twofold_expr::{error::SqlError, expression::function, value::Datum};
 use twofold_proto::{
     Durability,
+    catalog::mysql_replication::{LogPoint, LogStatus},
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{Epoch, NodeId, TableId, ViewNumber},
-    mysql_replication::{LogPoint, LogStatus},
     time::{ClusterTime, Time},
 };
 use twofold_sql_accounts::account::{Account, Identity};

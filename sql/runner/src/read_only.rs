@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{Context, Level},
     value::Datum,
 };
-use twofold_proto::{replication::read_only, sql_profile::SqlSettings};
+use twofold_proto::catalog::{replication::read_only, sql_profile::SqlSettings};
 use twofold_sql_accounts::privilege::Privilege;
 use twofold_sql_bind::{
     session::variables::{switch, wrong_value},

@@ -16,8 +16,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    collation::Collation,
     error::{Error, ErrorCode},
+    row::collation::Collation,
     time::Time,
 };
 use twofold_sql_accounts::{

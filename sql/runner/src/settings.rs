@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::{Answer, Request};
-use twofold_proto::{sql_profile::SqlSettings, time::Time};
+use twofold_proto::{catalog::sql_profile::SqlSettings, time::Time};
 use twofold_sql_bind::session::{ClusterSettings, ReplicationRole};
 
 use super::run::Runner;

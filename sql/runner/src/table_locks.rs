@@ -9,14 +9,16 @@ use twofold_cluster_client::{
 };
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     message::WhenLocked,
-    metadata_lock::{Barred, Binding, MetadataRequest},
-    operation::{LockMode, Operation, OperationKind},
+    operation::{
+        LockMode, Operation, OperationKind,
+        metadata_lock::{Barred, Binding, MetadataRequest},
+    },
     placement::KeyHash,
-    schema::Schema,
     time::Time,
 };
 use twofold_sql_accounts::name::TableName;

@@ -11,9 +11,9 @@ use std::{
 use twofold_cluster_client::request::CatalogVersion;
 use twofold_expr::value::Datum;
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::Error,
     ids::IndexId,
-    schema::{Index, Schema},
     time::Time,
 };
 use twofold_sql_bind::{
@@ -64,7 +64,7 @@ pub(super) struct Plan {
 
 /// The host and the caches of one thread's sessions.
 pub struct Thread {
-    pub(super) handle: Handle,
+    pub(crate) handle: Handle,
     pub(super) node: NodeSettings,
     /// By their [`PlanKey`], with the parts first that are cheap to compare.
     plans: RefCell<BTreeMap<(usize, String, bool, BindScope), Plan>>,

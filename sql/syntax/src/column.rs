@@ -1,7 +1,7 @@
 //! The definition of a column.
 
 use twofold_expr::error::SqlError;
-use twofold_proto::disk_table::Storage;
+use twofold_proto::catalog::disk_table::Storage;
 
 use super::{
     Parse, Parser,

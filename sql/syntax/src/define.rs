@@ -1,7 +1,7 @@
 //! CREATE of databases, tables and indexes, DROP and TRUNCATE, after their first words; and the options of tables.
 
 use twofold_expr::error::SqlError;
-use twofold_proto::{Durability, disk_table::Storage};
+use twofold_proto::{Durability, catalog::disk_table::Storage};
 
 use super::{
     Parse, Parser, Syntax,

@@ -4,12 +4,18 @@ use twofold_sql_accounts::account::Who;
 
 use super::{Parse, Parser, Syntax, program::ProgramName, scanner::string};
 
+/// CREATE EVENT or ALTER EVENT.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EventDefinition {
+    /// ALTER.
     pub is_alter: bool,
+    /// DEFINER.
     pub definer: Option<Who>,
+    /// IF NOT EXISTS.
     pub if_not_exists: bool,
+    /// The event.
     pub name: ProgramName,
+    /// The clauses before DO.
     pub clauses: EventClauses,
     /// The statement after DO.
     pub body: Option<String>,
@@ -18,17 +24,33 @@ pub struct EventDefinition {
 /// ON SCHEDULE. Expressions are SQL text.
 #[derive(Clone, PartialEq, Debug)]
 pub enum When {
+    /// AT.
     At(String),
-    Every { count: String, unit: String, starts: Option<String>, ends: Option<String> },
+    /// EVERY.
+    Every {
+        /// The length of the interval.
+        count: String,
+        /// Its unit, in upper case.
+        unit: String,
+        /// STARTS.
+        starts: Option<String>,
+        /// ENDS.
+        ends: Option<String>,
+    },
 }
 
 /// Each is `None` if the statement omits it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EventClauses {
+    /// ON SCHEDULE.
     pub when: Option<When>,
+    /// ON COMPLETION.
     pub is_preserved: Option<bool>,
+    /// RENAME TO.
     pub new_name: Option<ProgramName>,
+    /// ENABLE or DISABLE.
     pub is_enabled: Option<bool>,
+    /// COMMENT.
     pub comment: Option<String>,
 }
 

@@ -4,7 +4,7 @@ mod tables;
 
 use encoding_rs::{DecoderResult, Encoding};
 use twofold_expr::{charset::Charset, collation, error::SqlError};
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 /// The character set of a file.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 //! DEFERRABLE on keys.
 
 use twofold_expr::error::SqlError;
-use twofold_proto::{constraint::ReferentialAction, global_index};
+use twofold_proto::catalog::{constraint::ReferentialAction, global_index};
 
 use super::{
     Parse, Parser,

@@ -1,6 +1,6 @@
 //! Chooses the `Com_` status variable that counts a statement.
 
-use twofold_proto::stored_program::ProgramKind;
+use twofold_proto::catalog::stored_program::ProgramKind;
 
 use super::{
     Syntax,

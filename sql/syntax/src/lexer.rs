@@ -13,6 +13,7 @@ pub enum Kind {
     Qualified,
     /// A name in backticks.
     QuotedName,
+    /// A string in quotes.
     String,
     /// `N'text'`.
     NationalString,
@@ -20,6 +21,7 @@ pub enum Kind {
     Hex,
     /// `B'101'` or `0b101`.
     Bits,
+    /// A number without a sign.
     Number,
     /// `@name` or `@'name'`. The name can be missing.
     UserVariable,
@@ -31,6 +33,7 @@ pub enum Kind {
     Invalid,
     /// The first token beyond the limit of a statement.
     Excess,
+    /// The end of the text.
     End,
 }
 

@@ -312,13 +312,14 @@ pub fn parse_expression(text: &str) -> Result<(Parsed, ast::Expr), SqlError> {
     }
 }
 
+/// Error 1064.
 pub fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
     SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {detail}"))
 }
 
 /// Runs a test with the stack that a server thread has left inside the deepest stored program.
 #[cfg(test)]
-pub fn with_server_stack(test: fn()) {
+fn with_server_stack(test: fn()) {
     #[expect(clippy::disallowed_types, reason = "only a new thread has a stack of a chosen size")]
     let thread = std::thread::Builder::new().stack_size(12 << 20);
     thread.spawn(test).unwrap().join().unwrap();

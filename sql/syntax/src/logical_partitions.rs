@@ -9,6 +9,7 @@ use twofold_sql_accounts::name::quoted;
 
 use super::{Parser, ast::Name, scanner::Scanner};
 
+/// The bound above all values.
 pub const MAXVALUE: &str = "MAXVALUE";
 /// As in MySQL.
 pub const PARTITIONS_MAX: usize = 8192;
@@ -16,45 +17,61 @@ pub const PARTITIONS_MAX: usize = 8192;
 /// All expressions and values are SQL text.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogicalPartitions {
+    /// How rows are assigned to partitions.
     pub scheme: Scheme,
     /// COLUMNS or KEY: the keys are columns of any type, and not one integer expression.
     pub has_columns: bool,
+    /// The expression, or the columns.
     pub keys: Vec<String>,
+    /// The partitions in their order.
     pub partitions: Vec<Partition>,
     /// How each partition is divided further.
     pub subpartitions: Option<Box<LogicalPartitions>>,
 }
 
+/// See [`LogicalPartitions::scheme`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scheme {
+    /// RANGE.
     Range,
+    /// LIST.
     List,
     /// HASH of an expression, or KEY of columns.
     Hash {
+        /// LINEAR.
         is_linear: bool,
     },
 }
 
+/// The definition of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
+    /// Its name.
     pub name: String,
+    /// VALUES IN.
     pub is_list: bool,
     /// The tuples of a list, or the one that is the exclusive upper bound of a range. A hash partition has none.
     pub tuples: Vec<Vec<String>>,
+    /// COMMENT.
     pub comment: String,
 }
 
 /// What a statement does to the partitions of its table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PartitionChange {
+    /// PARTITION BY.
     Define(LogicalPartitions),
+    /// ADD PARTITION.
     Add(Vec<Partition>),
+    /// DROP PARTITION.
     Drop(Vec<String>),
     /// `None` for ALL.
     Truncate(Option<Vec<String>>),
+    /// REORGANIZE PARTITION, with the old names and the new partitions.
     Reorganize(Vec<String>, Vec<Partition>),
     /// Adds this many hash partitions, or removes them if it is negative.
     Resize(isize),
+    /// EXCHANGE PARTITION, with the other table.
     Exchange(String, Name),
     /// REBUILD, ANALYZE and the like, which act on the whole table.
     Maintain(Option<Vec<String>>),
@@ -68,14 +85,17 @@ impl LogicalPartitions {
         parser.logical_partitions()
     }
 
+    /// Whether it is LIST.
     pub fn is_list(&self) -> bool {
         self.scheme == Scheme::List
     }
 
+    /// Whether it is HASH or KEY.
     pub fn is_hashed(&self) -> bool {
         matches!(self.scheme, Scheme::Hash { .. })
     }
 
+    /// The keywords after PARTITION BY.
     pub fn method(&self) -> &'static str {
         match (self.scheme, self.has_columns) {
             (Scheme::Range, false) => "RANGE",

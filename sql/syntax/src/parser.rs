@@ -38,6 +38,7 @@ const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 /// A recursive-descent parser. Each rule is a method that starts at the current token and stops after its last one.
 /// No rule goes back; a copy of the [`Scanner`] decides between alternatives.
 pub struct Parser<'t> {
+    /// The current token.
     pub scanner: Scanner<'t>,
     pub(super) mode: SqlMode,
     /// Collects the properties of the whole statement.
@@ -113,6 +114,7 @@ impl DerefMut for Parser<'_> {
 }
 
 impl<'t> Parser<'t> {
+    /// A parser at this token, for a session with this `sql_mode`.
     pub fn new(scanner: Scanner<'t>, mode: SqlMode) -> Parser<'t> {
         Parser {
             scanner,

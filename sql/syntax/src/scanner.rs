@@ -27,11 +27,13 @@ pub struct Scanner<'t> {
     text: &'t [u8],
     /// The bounds of the current token, which is empty at the end of the text.
     pub start: usize,
+    /// The offset after the current token.
     pub end: usize,
     /// The end of the previous token.
     pub passed: usize,
     /// How many more tokens the statement may have.
     pub(super) remaining: usize,
+    /// The kind of the current token.
     pub kind: Kind,
     /// The first byte of a keyword or sign in upper case, and 0 for other tokens. It settles most comparisons.
     pub(super) initial: u8,
@@ -46,6 +48,7 @@ impl<'t> Scanner<'t> {
         Scanner::new(text.as_bytes(), Quoting::default())
     }
 
+    /// The first token of a text.
     pub fn new(text: &'t [u8], quoting: Quoting) -> Scanner<'t> {
         Scanner::within(text, quoting, false)
     }
@@ -149,6 +152,7 @@ impl<'t> Scanner<'t> {
         value
     }
 
+    /// Whether no token is left.
     pub fn is_at_end(&self) -> bool {
         self.kind == Kind::End
     }
@@ -158,6 +162,7 @@ impl<'t> Scanner<'t> {
         matches!(self.kind, Kind::End | Kind::Excess) || self.initial == b';'
     }
 
+    /// Whether a period precedes the current token.
     pub fn follows_period(&self) -> bool {
         self.text[..self.start].ends_with(b".")
     }
@@ -168,6 +173,7 @@ impl<'t> Scanner<'t> {
         self.initial == words.as_bytes()[0] && self.at_last_of(words).is_some()
     }
 
+    /// Whether one of these sequences of words comes next.
     pub fn is_any(&self, choices: &[&str]) -> bool {
         choices.iter().any(|words| self.is(words))
     }
@@ -205,6 +211,7 @@ impl<'t> Scanner<'t> {
         choices.iter().copied().find(|choice| self.take(choice))
     }
 
+    /// Passes the first of these sequences that comes next. False if none does.
     pub fn take_any(&mut self, choices: &[&str]) -> bool {
         choices.iter().any(|words| self.take(words))
     }
@@ -214,6 +221,7 @@ impl<'t> Scanner<'t> {
         choices.iter().find(|(words, _)| self.take(words)).map(|(_, meaning)| meaning.clone())
     }
 
+    /// Passes these words, or fails with 1064.
     pub fn expect(&mut self, words: &str) -> Parse<()> {
         if self.take(words) {
             return Ok(());
@@ -223,6 +231,7 @@ impl<'t> Scanner<'t> {
         Err(self.wanted(missing.unwrap_or(words)))
     }
 
+    /// Passes and returns one of these sequences, or fails with 1064.
     pub fn expect_one(&mut self, choices: &[&'static str]) -> Parse<&'static str> {
         self.take_one(choices).ok_or_else(|| self.wanted(&choices.join(" or ")))
     }
@@ -233,6 +242,7 @@ impl<'t> Scanner<'t> {
         self.choose(choices).ok_or_else(|| self.wanted(&all()))
     }
 
+    /// Fails with 1064 if a token is left.
     pub fn expect_end(&self) -> Parse<()> {
         if self.is_at_end() { Ok(()) } else { Err(self.wanted("end of statement")) }
     }
@@ -266,22 +276,27 @@ impl<'t> Scanner<'t> {
         matches!(self.kind, Kind::Word | Kind::Qualified | Kind::QuotedName)
     }
 
+    /// Whether the current token is a string.
     pub fn is_string(&self) -> bool {
         self.kind == Kind::String
     }
 
+    /// Passes and returns a name.
     pub fn name(&mut self) -> Parse<String> {
         self.name_if_any().ok_or_else(|| self.wanted("a name"))
     }
 
+    /// Passes and returns a name, if one comes next.
     pub fn name_if_any(&mut self) -> Option<String> {
         self.is_name().then(|| self.take_value())
     }
 
+    /// Passes and returns a string.
     pub fn string(&mut self) -> Parse<String> {
         if self.is_string() { Ok(self.take_value()) } else { Err(self.wanted("a string")) }
     }
 
+    /// Passes and returns a name or a string.
     pub fn name_or_string(&mut self) -> Parse<String> {
         if self.is_string() { self.string() } else { self.name() }
     }

@@ -96,25 +96,38 @@ pub mod status {
 
 /// Flags of a column definition.
 pub mod flag {
+    /// It has no NULL.
     pub const NOT_NULL: u16 = 1;
+    /// It is part of the primary key.
     pub const PRIMARY_KEY: u16 = 1 << 1;
     /// The only column of a unique index.
     pub const UNIQUE_KEY: u16 = 1 << 2;
     /// The first column of any other index.
     pub const MULTIPLE_KEY: u16 = 1 << 3;
+    /// It is a TEXT or BLOB.
     pub const BLOB: u16 = 1 << 4;
+    /// UNSIGNED.
     pub const UNSIGNED: u16 = 1 << 5;
+    /// ZEROFILL.
     pub const ZEROFILL: u16 = 1 << 6;
+    /// It has the binary character set or a binary collation.
     pub const BINARY: u16 = 1 << 7;
+    /// It is an ENUM.
     pub const ENUM: u16 = 1 << 8;
+    /// AUTO_INCREMENT.
     pub const AUTO_INCREMENT: u16 = 1 << 9;
     /// A TIMESTAMP that is set automatically.
     pub const TIMESTAMP: u16 = 1 << 10;
+    /// It is a SET.
     pub const SET: u16 = 1 << 11;
+    /// It has no default.
     pub const NO_DEFAULT: u16 = 1 << 12;
+    /// ON UPDATE CURRENT_TIMESTAMP.
     pub const ON_UPDATE_NOW: u16 = 1 << 13;
+    /// It is part of some key.
     pub const PART_OF_KEY: u16 = 1 << 14;
 
+    /// The flags if the condition holds, and otherwise none.
     pub fn when(condition: bool, flags: u16) -> u16 {
         if condition { flags } else { 0 }
     }

@@ -11,7 +11,7 @@ use twofold_expr::{
     types::{NOT_FIXED, SqlType},
     value::Datum,
 };
-use twofold_proto::collation::{Collation, Repertoire};
+use twofold_proto::row::collation::{Collation, Repertoire};
 
 use super::{
     capability, flag,
@@ -331,6 +331,7 @@ pub fn put_text_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Datu
     });
 }
 
+/// Appends a value to a row of the text protocol.
 pub fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
     let (sql_type, is_plain) = (column.sql_type, !column.details.format.zerofill);
     // A utf8mb3 client gets its own literals back as it sent them.
@@ -395,6 +396,7 @@ pub fn begin_binary_row(out: &mut Vec<u8>, columns: usize) -> usize {
     nulls
 }
 
+/// Marks a column as NULL in a binary row whose bitmap starts at `nulls`.
 #[inline]
 pub fn set_binary_null(out: &mut [u8], nulls: usize, column: usize) {
     out[nulls + (column + 2) / 8] |= 1 << ((column + 2) % 8);

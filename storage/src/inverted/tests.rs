@@ -3,19 +3,19 @@
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
-    catalog::{IndexDef, IndexMethod, TableDef},
-    collation::Collation,
+    catalog::{
+        IndexDef, IndexMethod, TableDef,
+        schema::{Column, ColumnType, Index, Schema, Table},
+    },
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepSource},
     random::Random,
-    row::encode_row,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    row::{collation::Collation, encode_row, value::ValueRef},
     search::{
         Method, Search, SearchTerm, TEXT_BYTES_MAX,
         words::{Parser, Tokenizer},
     },
     time::ClusterTime,
-    value::ValueRef,
 };
 
 use super::Position;

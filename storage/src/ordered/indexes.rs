@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::schema::{IndexState, Schema},
     ids::{Epoch, IndexId, PartitionId, TableId},
-    index::EntryRange,
     message::IndexReport,
-    schema::{IndexState, Schema},
+    row::index::EntryRange,
 };
 
 use super::{Keys, OrderedIndex};

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, ops::Bound};
 
-use twofold_proto::{ids::PartitionId, index::EntryRange, prefetch};
+use twofold_proto::{ids::PartitionId, prefetch, row::index::EntryRange};
 
 use super::{
     Entry, OrderedIndex, Separator,

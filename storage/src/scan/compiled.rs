@@ -1,17 +1,17 @@
 //! A scan's filter and projection, decoded once for all rows of a step.
 //!
 //! This covers comparisons of integers and text, and lists of columns. For any other program, and for a row of another layout, the
-//! caller falls back to [`twofold_proto::evaluate`], which defines the results.
+//! caller falls back to [`twofold_proto::operation::evaluate`], which defines the results.
 
 use std::borrow::Cow;
 
 use twofold_proto::{
-    collation::Collation,
-    filter::{Comparison, Condition, Filter},
-    operation::BodyRef,
-    row::{Accessor, RowRef},
-    schema::{ColumnType, Schema},
-    value::ValueRef,
+    catalog::schema::{ColumnType, Schema},
+    operation::{
+        BodyRef,
+        filter::{Comparison, Condition, Filter},
+    },
+    row::{Accessor, RowRef, collation::Collation, value::ValueRef},
 };
 
 use crate::evaluate::{append_values, lists_distinct_columns};
@@ -107,15 +107,15 @@ fn add_tests<'a>(schema: &Schema, filter: Filter<'a>, depth: usize, tests: &mut 
 mod tests {
     use proptest::{prelude::*, sample::select};
     use twofold_proto::{
-        collation::Collation,
-        evaluate::{CurrentRow, RawRow, append_scanned, evaluate, holds},
-        filter::FilterBuilder,
-        operation::{LockMode, OperationKind, OperationRef, Projection},
+        catalog::schema::{Column, Table},
+        operation::{
+            LockMode, OperationKind, OperationRef, Projection,
+            evaluate::{CurrentRow, RawRow, append_scanned, evaluate, holds},
+            filter::FilterBuilder,
+        },
         placement::KeyHash,
-        row::encode_row,
-        schema::{Column, Table},
+        row::{collation::Collation, encode_row, value::Value},
         time::ClusterTime,
-        value::Value,
     };
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     ids::{Epoch, TableId},
-    result::{ResultCode, ResultHead},
+    operation::result::{ResultCode, ResultHead},
     wire::put_block_with,
 };
 

@@ -3,15 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
-    disk_table::ColdRows,
-    evaluate::compare_versions,
-    filter::{Condition, FILTER_DEPTH_MAX, Filter},
+    catalog::{disk_table::ColdRows, schema::Schema},
     ids::{PartitionId, TableId, Version},
-    key::distribution_hash,
     message::{CopyRow, Image},
-    operation::{BodyRef, Projection},
-    row::RowRef,
-    schema::Schema,
+    operation::{
+        BodyRef, Projection,
+        evaluate::compare_versions,
+        filter::{Condition, FILTER_DEPTH_MAX, Filter},
+    },
+    row::{RowRef, key::distribution_hash},
     wire::Malformed,
 };
 
@@ -223,7 +223,7 @@ impl Store {
 
     /// Whether they have all that an operation tests, aggregates or returns of an existing row.
     pub fn stubs_answer(&self, table: TableId, body: &BodyRef<'_>) -> bool {
-        use twofold_proto::aggregate::Aggregate::{Count, Max, Min, Rows, Sum};
+        use twofold_proto::operation::aggregate::Aggregate::{Count, Max, Min, Rows, Sum};
         let is_known = |aggregate| match aggregate {
             Rows => true,
             Count(column) | Sum(column) | Min(column) | Max(column) => self.stubs_have(table, [column]),

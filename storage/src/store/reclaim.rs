@@ -118,12 +118,11 @@ mod tests {
     use std::sync::Arc;
 
     use twofold_proto::{
+        catalog::schema::{Column, ColumnType, Index, Schema, Table},
         ids::{Epoch, IndexId, Version},
         message::Image,
-        row::encode_row,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        row::{encode_row, value::ValueRef},
         time::ClusterTime,
-        value::ValueRef,
     };
 
     use super::*;

@@ -3,9 +3,9 @@
 use std::{cell::Cell, cmp::Ordering};
 
 use twofold_proto::{
+    catalog::schema::{IndexState, Schema},
     ids::{Epoch, PartitionId, TableId},
     message::{ALL_TAGS, QueryReq, StepSource},
-    schema::{IndexState, Schema},
     search::Search,
     wire::{Reader, Writer},
 };

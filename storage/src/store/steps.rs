@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use twofold_proto::{
+    catalog::schema::Schema,
     ids::PartitionId,
-    index::EntryRange,
-    result::Refusal,
-    schema::Schema,
+    operation::result::Refusal,
+    row::index::EntryRange,
     time::ClusterTime,
     wire::{Writer, put_block_with},
 };

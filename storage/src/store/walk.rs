@@ -6,11 +6,11 @@
 use std::{cell::Cell, cmp::Ordering};
 
 use twofold_proto::{
+    catalog::schema::Schema,
     ids::{IndexId, PartitionId, TableId},
     message::{ALL_TAGS, QueryReq, StepRange, StepSource},
     partition_set::PartitionSet,
     placement::KeyHash,
-    schema::Schema,
     wire::Writer,
 };
 

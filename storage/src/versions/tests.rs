@@ -1,19 +1,19 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    filter::FilterBuilder,
+    catalog::schema::{Column, ColumnType, Index, Table},
     ids::Version,
-    index::EntryRange,
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepRange, StepSource},
-    operation::{BodyRef, Projection},
+    operation::{BodyRef, Projection, filter::FilterBuilder, result::ResultRef},
     partition_set::PartitionSet,
     placement::KeyHash,
     random::Random,
-    result::ResultRef,
-    row::encode_row,
-    schema::{Column, ColumnType, Index, Table},
+    row::{
+        encode_row,
+        index::EntryRange,
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::Reader,
 };
 

@@ -9,12 +9,14 @@ use twofold_datanode::{
 };
 use twofold_proto::{
     ids::{Endpoint, Epoch, Incarnation, NodeId, WorkerId},
-    key::distribution_hash,
-    link::{FRAME_HEADER, FrameHeader, Hello, Link, Messages, PROTOCOL_VERSION},
-    links::{LinkId, LinkInput, Linked},
+    link::{
+        FRAME_HEADER, FrameHeader, Hello, Link, Messages, PROTOCOL_VERSION,
+        links::{LinkId, LinkInput, Linked},
+    },
     machine::Machine,
     message::Kind,
     operation::{OperationKind, OperationRef},
+    row::key::distribution_hash,
     time::{ClusterTime, Time},
     wire::Reader,
 };

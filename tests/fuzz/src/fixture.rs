@@ -3,15 +3,15 @@
 use std::sync::{Arc, LazyLock};
 
 use twofold_proto::{
-    catalog::{IndexDef, IndexMethod, TableDef},
-    collation::Collation,
+    catalog::{
+        IndexDef, IndexMethod, TableDef,
+        schema::{Column, ColumnType, Index, IndexState, Schema, Table},
+    },
     config::{Address, ClusterConfig, DataNodeConfig},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
     message::Catalog,
-    row::encode_row,
-    schema::{Column, ColumnType, Index, IndexState, Schema, Table},
+    row::{collation::Collation, encode_row, value::Value},
     search::{Method, words::Parser},
-    value::Value,
     view::{Member, MemberState, View},
 };
 

@@ -13,11 +13,10 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::Schema,
     ids::PartitionId,
-    key::distribution_hash,
     message::*,
-    schema::Schema,
+    row::{collation::Collation, key::distribution_hash},
     search::{
         Search, SearchTerm,
         words::{Parser, Tokenizer},

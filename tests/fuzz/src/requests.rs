@@ -1,16 +1,17 @@
 //! Valid client messages, as seeds.
 
 use twofold_proto::{
-    aggregate::{Aggregate, Aggregates},
-    filter::{Comparison, FilterBuilder},
+    catalog::schema::Schema,
     ids::{PartitionId, TransactionId},
-    index::EntryRange,
     message::*,
-    operation::{BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection},
-    range_lock::LockedRange,
-    schema::Schema,
+    operation::{
+        BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection,
+        aggregate::{Aggregate, Aggregates},
+        filter::{Comparison, FilterBuilder},
+        range_lock::LockedRange,
+    },
+    row::{index::EntryRange, value::Value},
     time::ClusterTime,
-    value::Value,
 };
 
 use crate::{cluster, encoded, fixture, queries};

@@ -9,7 +9,12 @@ use twofold_client::{Cluster, Column, schema};
 use twofold_client_driver::handle::{self, HandedOut, SharedTables};
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
-use twofold_proto::{catalog::ColumnDef, ids::TableId, message::Catalog, schema::ColumnType, wire::Writer};
+use twofold_proto::{
+    catalog::{ColumnDef, schema::ColumnType},
+    ids::TableId,
+    message::Catalog,
+    wire::Writer,
+};
 
 /// The types of the columns `a`, `b` and so on.
 const TYPES: &str = "int mediumint year bit(9) decimal(6,2) decimal(65,30) float char(3) binary(3) json date datetime(3) \

@@ -14,12 +14,14 @@ use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
 use twofold_fuzz::{SEPARATOR, chunks};
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
+    catalog::{
+        ColumnDef, TableDef,
+        mysql_replication::BinaryLog,
+        schema::{Column, ColumnType, Table},
+    },
     ids::TableId,
     message::Catalog,
-    mysql_replication::BinaryLog,
-    schema::{Column, ColumnType, Table},
-    value::Value,
+    row::value::Value,
 };
 
 fn columns() -> Vec<(&'static str, Value)> {

@@ -9,20 +9,24 @@ use twofold_fuzz::{
     requests,
 };
 use twofold_proto::{
-    evaluate::{Action, CurrentRow, evaluate},
+    catalog::unique::{EntryChange, entry_text, entry_values, named_row},
     failure::TransactionToken,
     ids::{TransactionId, Version},
-    index::encode_entry,
-    key::{decode_key, distribution_hash, key_text},
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages},
     message::*,
-    operation::{OperationKind, OperationRef},
-    range_lock::LockedRange,
-    reply,
-    result::ResultRef,
-    row::{RowRef, check_row, encode_row},
+    operation::{
+        OperationKind, OperationRef,
+        evaluate::{Action, CurrentRow, evaluate},
+        range_lock::LockedRange,
+        reply,
+        result::ResultRef,
+    },
+    row::{
+        RowRef, check_row, encode_row,
+        index::encode_entry,
+        key::{decode_key, distribution_hash, key_text},
+    },
     time::ClusterTime,
-    unique::{EntryChange, entry_text, entry_values, named_row},
     view::View,
     wire::{Malformed, Reader, Writer},
 };

@@ -6,9 +6,11 @@ use std::sync::LazyLock;
 use twofold_apinode_server::http::read_body;
 use twofold_expr::types::SqlType;
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::{
+        ColumnDef,
+        schema::{Column, ColumnType, Index, Schema, Table},
+    },
     ids::IndexId,
-    schema::{Column, ColumnType, Index, Schema, Table},
 };
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| {

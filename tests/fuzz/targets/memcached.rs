@@ -7,23 +7,25 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use twofold_apinode::memcached::{
+use twofold_cluster_client::request::{Operations, Results};
+use twofold_fuzz::fixture::{EPOCH, SCHEMAS};
+use twofold_memcached::{
     Connection, Step,
     binary::sasl,
     item::{self, Keyspace},
     login::login,
 };
-use twofold_cluster_client::request::{Operations, Results};
-use twofold_fuzz::fixture::{EPOCH, SCHEMAS};
 use twofold_proto::{
+    catalog::schema::{Schema, Table},
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate},
     ids::{TableId, Version},
-    operation::OperationRef,
+    operation::{
+        OperationRef,
+        evaluate::{Action, CurrentRow, evaluate},
+    },
     random::Random,
     row::RowRef,
-    schema::{Schema, Table},
     time::ClusterTime,
     wire::Reader,
 };

@@ -4,12 +4,14 @@
 use twofold_fuzz::fixture::{self, CATALOG, NODES};
 use twofold_mgmnode::register::{Command, Origin, Proposal, Register};
 use twofold_proto::{
-    catalog::{CatalogReceiver, Definitions, Update},
+    catalog::{
+        CatalogReceiver, Definitions, Update,
+        schema::{Column, ColumnType, Index, Schema, Table},
+    },
     config::ClusterConfig,
     format::{ClusterVersion, Versioned, decode, encode},
     ids::{Incarnation, ViewNumber},
     message::{Catalog, CatalogChange, CatalogReq, RegisterConf},
-    schema::{Column, ColumnType, Index, Schema, Table},
 };
 use twofold_storage::disk::catalog_log::Base;
 

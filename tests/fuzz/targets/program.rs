@@ -26,12 +26,10 @@ use twofold_fuzz::{
     fixture::{SCHEMAS, row},
 };
 use twofold_proto::{
-    collation::Collation,
-    evaluate::Expressions,
+    catalog::schema::Schema,
     format::ClusterVersion,
-    row::RowRef,
-    schema::Schema,
-    value::ValueRef,
+    operation::evaluate::Expressions,
+    row::{RowRef, collation::Collation, value::ValueRef},
     wire::{Malformed, Reader},
 };
 

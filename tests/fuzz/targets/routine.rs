@@ -13,13 +13,14 @@ use twofold_expr::{
 };
 use twofold_fuzz::fixture::{SCHEMAS, row};
 use twofold_proto::{
-    collation::Collation,
-    evaluate::{CurrentRow, evaluate},
     ids::{TableId, Version},
-    metadata_lock::Binding,
-    operation::{LockMode, Operation, OperationKind, OperationRef},
-    routine::RoutineResult,
-    row::RowRef,
+    operation::{
+        LockMode, Operation, OperationKind, OperationRef,
+        evaluate::{CurrentRow, evaluate},
+        metadata_lock::Binding,
+        routine::RoutineResult,
+    },
+    row::{RowRef, collation::Collation},
     time::ClusterTime,
     wire::Reader,
 };

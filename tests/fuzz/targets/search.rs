@@ -11,7 +11,7 @@ use twofold_expr::{
 };
 use twofold_fuzz::{SEPARATOR, chunks, encoded};
 use twofold_proto::{
-    collation::Collation,
+    row::collation::Collation,
     search::{
         Search, SearchTerm,
         centroids::Centroids,

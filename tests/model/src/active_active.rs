@@ -3,7 +3,7 @@
 //! Each site's clock advances on its own. A write commits at once, so tombstones need no grace period here.
 
 use stateright::{Model, Property};
-use twofold_proto::{replication::Stamp, time::ClusterTime};
+use twofold_proto::{catalog::replication::Stamp, time::ClusterTime};
 
 const SITES: usize = 3;
 const WRITES: usize = 2;

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     access::{Grant, Scope},
+    catalog::schema::Index,
     error::ErrorCode,
     ids::{PartitionId, TransactionId},
     machine::Machine,
     message::{CatalogChange, Status},
     random::Random,
-    schema::Index,
     time::{Duration, Time},
 };
 

@@ -17,6 +17,10 @@ use tonic::{
     },
     server::NamedService,
 };
+use twofold_apinode_common::{
+    auth::access::{Access, Login, Principal, Way},
+    memory,
+};
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_runtime::tls;
 
@@ -25,10 +29,6 @@ use super::{
     intake::{self, Metered},
     status::error_status,
     unwritten::until_written,
-};
-use crate::{
-    access::{Access, Login, Principal, Way},
-    memory,
 };
 
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.

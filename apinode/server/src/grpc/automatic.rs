@@ -2,19 +2,18 @@
 
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 
+use twofold_apinode_mysql::host;
 use twofold_client_driver::{
     assemble::{self, Assembly},
     handle::Handle,
 };
 use twofold_expr::time_zone::TimeZone;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::holds,
     ids::TableId,
-    operation::{Columns, Operation, OperationKind},
-    result::Refusal,
-    schema::Schema,
-    value::ValueRef,
+    operation::{Columns, Operation, OperationKind, evaluate::holds, result::Refusal},
+    row::value::ValueRef,
 };
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_bind::{RowDefaults, session::Session};
@@ -25,7 +24,6 @@ use super::{
     operation::{self as request, Part},
     resolver::Resolved,
 };
-use crate::sql::host;
 
 /// One pass over the operations of a request. It is repeated if it finds that ids must be reserved; see [`Ids`].
 pub(crate) struct Automatic<'a> {

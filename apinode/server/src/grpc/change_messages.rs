@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use twofold_apinode_common::auth::access::held;
 use twofold_expr::{declared::type_text, types::SqlType, value::Datum};
 use twofold_grpc::v1::{self as pb, row_change, schema_change as kinds, value::Kind};
 use twofold_proto::{
-    catalog::ColumnDef, constraint::split_name, error::Error, schema::ColumnType,
-    stored_program::ProgramKind, value::ValueRef,
+    catalog::{ColumnDef, constraint::split_name, schema::ColumnType, stored_program::ProgramKind},
+    error::Error,
+    row::value::ValueRef,
 };
 use twofold_sql_accounts::{account::Identity, name::quoted, privilege::Privilege};
 use twofold_sql_bind::{
@@ -16,7 +18,6 @@ use twofold_sql_bind::{
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 
 use super::query::sql_value;
-use crate::access::held;
 
 /// A column's stored and declared types.
 type Types = (ColumnType, SqlType);

@@ -13,6 +13,10 @@ use prost::Message;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response};
+use twofold_apinode_common::auth::{
+    access::{Principal, held, require},
+    logins::AccountWatch,
+};
 use twofold_client_driver::handle::Handle;
 use twofold_grpc::v1::{self as pb, changes_server, subscribe_response::Event};
 use twofold_proto::{
@@ -33,10 +37,6 @@ use super::{
     scan::RESPONSES,
     status::error_status,
     unwritten::{Item, Unwritten},
-};
-use crate::{
-    access::{Principal, held, require},
-    auth::logins::AccountWatch,
 };
 
 /// The default limit on an API node's subscriptions. Each can hold about 40 MiB.

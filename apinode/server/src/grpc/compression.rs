@@ -9,10 +9,10 @@ use hyper::body::Frame;
 use prost::bytes::Bytes;
 use tokio::task::yield_now;
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
+use twofold_apinode_common::memory::SMALL_REQUEST;
 use twofold_grpc::codec::REQUEST_BYTES_MAX;
 
 use super::intake::{HEADER, Intake, Metered, header, length};
-use crate::memory::SMALL_REQUEST;
 
 const ENCODING: &str = "grpc-encoding";
 const ACCEPT_ENCODING: &str = "grpc-accept-encoding";

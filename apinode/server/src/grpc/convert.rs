@@ -1,6 +1,7 @@
 //! Requests in protobuf → operations, checked against the tables.
 
 use smallvec::SmallVec;
+use twofold_apinode_common::auth::access::Permitted;
 use twofold_client_driver::{
     assemble::{self, Assembly, column},
     draft::Draft,
@@ -9,13 +10,15 @@ use twofold_cluster_client::request::{Isolation, Options};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     Durability,
+    catalog::schema::{ColumnType, Schema},
     error::{Error, ErrorCode},
-    filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::{Epoch, Version},
-    operation::{Change, LockMode, OperationKind},
-    schema::{ColumnType, Schema},
+    operation::{
+        Change, LockMode, OperationKind,
+        filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
+    },
+    row::value::ValueRef,
     time::{ClusterTime, Duration},
-    value::ValueRef,
 };
 use twofold_sql_accounts::privilege::{Privilege, Privileges};
 
@@ -24,7 +27,6 @@ use super::{
     operation::{Expiry, Field, Operation, Part, unchecked_value},
     resolver::Resolver,
 };
-use crate::access::Permitted;
 
 fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(code, text))

@@ -3,12 +3,12 @@ use std::collections::BTreeMap;
 use twofold_client_driver::assemble::Assembled;
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
+    catalog::schema::{Column, Table},
     failure::Failure,
     ids::TableId,
     message::Catalog,
     operation::{Assignment, OperationRef},
     placement::KeyHash,
-    schema::{Column, Table},
     wire::Reader,
 };
 use twofold_sql_accounts::account::Identity;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use twofold_apinode_common::auth::access::{Permitted, Principal};
 use twofold_client_driver::{
     assemble::{Assembled, Shape},
     draft::Draft,
@@ -33,7 +34,6 @@ use super::{
     results::{self, Done},
     unexpected,
 };
-use crate::access::{Permitted, Principal};
 
 /// How often, and how far apart, a request is assembled again because its table has changed.
 const STALE_TRIES: u32 = 5;

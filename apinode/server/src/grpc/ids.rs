@@ -5,24 +5,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use twofold_apinode_mysql::{Counters, largest_id};
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Operations, Options};
 use twofold_expr::error::SqlError;
 use twofold_proto::{
+    catalog::{replication::Role, schema::Schema},
     error::{Error, ErrorCode},
     ids::TableId,
-    operation::{Operation, OperationKind},
-    replication::Role,
-    result::ResultRef,
-    schema::Schema,
-    value::ValueRef,
+    operation::{Operation, OperationKind, result::ResultRef},
+    row::value::ValueRef,
     wire::Reader,
 };
 use twofold_sql_exec::auto_increment::{StatementIds, exhausted};
 use twofold_sql_runner::counters::id_max;
 
 use super::status::sql_failure;
-use crate::sql::{Counters, largest_id};
 
 /// How often an operation gets another id because a row has its id already.
 pub(super) const RETRIES_MAX: u32 = 11;

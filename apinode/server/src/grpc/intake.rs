@@ -14,17 +14,16 @@ use hyper::body::{Body as HttpBody, Frame};
 use prost::{Name, bytes::Bytes};
 use tokio_stream::Stream;
 use tonic::{Code, Request, Status, Streaming, body::Body, codegen::http};
+use twofold_apinode_common::{
+    auth::{access::Principal, lock},
+    memory::{self, Account, AwaitedRequest, Purpose, Refusal, Reservation, SMALL_REQUEST},
+};
 use twofold_grpc::codec::{self, REQUEST_BYTES_MAX};
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::{
     compression::{Encoding, decompressed},
     status::error_status,
-};
-use crate::{
-    access::Principal,
-    auth::lock,
-    memory::{self, Account, AwaitedRequest, Purpose, Refusal, Reservation, SMALL_REQUEST},
 };
 
 /// The prefix of a message: a compression flag, and its length.

@@ -41,6 +41,15 @@ use tonic::{
     metadata::MetadataMap,
     service::{Routes, RoutesBuilder},
 };
+use twofold_apinode_common::{
+    auth::{
+        access::{Access, Permitted, Principal, permit, require},
+        lock,
+    },
+    durations::{self, Slow},
+    memory::SMALL_REQUEST,
+};
+use twofold_apinode_mysql::{self as sql, triggers::Triggers};
 use twofold_client_driver::handle::{Handle, Held};
 use twofold_cluster_client::request::{Answer, Request as Ask};
 use twofold_grpc::{
@@ -48,22 +57,13 @@ use twofold_grpc::{
     v1::{self as pb, twofold_server},
 };
 use twofold_proto::{
-    constraint::split_name,
-    disk_table::Storage,
+    catalog::{constraint::split_name, disk_table::Storage},
     error::{Error, ErrorCode},
     failure::{Failure, TransactionToken},
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
 use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
-use crate::{
-    access::{Access, Permitted, Principal, permit, require},
-    auth::lock,
-    durations::{self, Slow},
-    memory::SMALL_REQUEST,
-    sql,
-    triggers::Triggers,
-};
 pub use access::Caller;
 use access::Guarded;
 use compression::with_compression;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 use twofold_grpc::v1 as pb;
-use twofold_proto::{operation::OperationKind, value::ValueRef};
+use twofold_proto::{operation::OperationKind, row::value::ValueRef};
 
 /// The list or map of an operation's message that a [`Field`] belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

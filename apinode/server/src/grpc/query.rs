@@ -6,6 +6,8 @@ use prost::bytes::Bytes;
 use tokio::{sync::mpsc, task::spawn_local, time::timeout};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
+use twofold_apinode_common::auth::{access::Principal, tokens::Signer};
+use twofold_apinode_mysql::{self as sql, Presence, Thread};
 use twofold_client_driver::handle::Handle;
 use twofold_expr::{
     error::{SqlError, codes},
@@ -17,7 +19,7 @@ use twofold_expr::{
 use twofold_grpc::v1::{self as pb, value::Kind as ValueKind};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 use twofold_runtime::clock::Clock;
 use twofold_sql_accounts::name::{TableName, quoted};
@@ -32,11 +34,6 @@ use super::{
     status::{sql_error_message, sql_failure, sql_status},
     token_bytes,
     unwritten::{Item, Unwritten},
-};
-use crate::{
-    access::Principal,
-    sql::{self, Presence, Thread},
-    tokens::Signer,
 };
 
 /// Bytes of rows that are sent together, about.

@@ -14,14 +14,15 @@ use prost::{
 use twofold_client_driver::whole_rows::visit_columns;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema},
     error::Error,
     failure::Failure,
     ids::TableId,
-    operation::OperationKind,
-    result::{ResultRef, ReturnedRow},
-    row::{Accessor, RowRef},
-    schema::{ColumnType, Schema},
-    value::ValueRef,
+    operation::{
+        OperationKind,
+        result::{ResultRef, ReturnedRow},
+    },
+    row::{Accessor, RowRef, value::ValueRef},
     wire::Malformed,
 };
 

@@ -2,13 +2,12 @@ use proptest::{collection::vec, option, prelude::*, sample::Index};
 use prost::Message;
 use twofold_client_driver::assemble::Shape;
 use twofold_proto::{
+    catalog::schema,
     error::ErrorCode,
     ids::{Epoch, Version},
-    result::{ResultCode, ResultHead},
-    row::encode_row,
-    schema,
+    operation::result::{ResultCode, ResultHead},
+    row::{encode_row, value::Value},
     time::ClusterTime,
-    value::Value,
 };
 
 use super::{super::results, *};

@@ -10,7 +10,7 @@ use prost::{
     encoding::{DecodeContext, decode_key, decode_varint},
 };
 use twofold_grpc::v1 as pb;
-use twofold_proto::{limits::MESSAGE_BYTES_MAX, operation::OperationKind, value::ValueRef};
+use twofold_proto::{limits::MESSAGE_BYTES_MAX, operation::OperationKind, row::value::ValueRef};
 
 use super::operation::{Expiry, Field, Operation, Part};
 

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use twofold_proto::{error::Error, schema::Schema};
+use twofold_apinode_common::auth::access::{Permitted, held};
+use twofold_proto::{catalog::schema::Schema, error::Error};
 use twofold_sql_accounts::privilege::Privileges;
 use twofold_sql_bind::RowDefaults;
-
-use crate::access::{Permitted, held};
 
 /// The search is linear, so further tables are looked up for each operation.
 const TABLES_MAX: usize = 16;

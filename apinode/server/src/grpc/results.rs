@@ -6,14 +6,17 @@ use twofold_cluster_client::request::Results;
 use twofold_expr::collation;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, TableDef},
-    collation::Collation,
+    catalog::{
+        ColumnDef, IndexDef, TableDef,
+        schema::{ColumnType, Table},
+    },
     error::{Error, ErrorCode},
     failure::Failure,
-    operation::OperationKind,
-    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
-    schema::{ColumnType, Table},
-    value::ValueRef,
+    operation::{
+        OperationKind,
+        result::{Refusal, ResultCode, ResultRef, ReturnedRow},
+    },
+    row::{collation::Collation, value::ValueRef},
     wire::{Malformed, Reader},
 };
 

@@ -8,6 +8,13 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use twofold_apinode_common::{
+    auth::{
+        access::{Permitted, Principal, require},
+        logins::AccountWatch,
+    },
+    durations::{self, Slow},
+};
 use twofold_client_driver::{
     handle::Handle,
     scan::{ByIndex, Step, Steps},
@@ -15,10 +22,10 @@ use twofold_client_driver::{
 use twofold_cluster_client::{scan::program, tables::Tables};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
-    schema::Schema,
-    value::ValueRef,
+    row::value::ValueRef,
 };
 use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
@@ -27,11 +34,6 @@ use super::{
     results::scanned,
     status::{error_status, status},
     unwritten::{Item, Unwritten},
-};
-use crate::{
-    access::{Permitted, Principal, require},
-    auth::logins::AccountWatch,
-    durations::{self, Slow},
 };
 
 /// Responses that wait for the client to read them.

@@ -17,18 +17,17 @@ use tonic::{
     body::Body,
     codegen::http::{Request, Response, StatusCode, header::CONTENT_TYPE},
     service::Routes,
-    transport::server::Connected,
 };
 use tower::{ServiceExt, service_fn};
+use twofold_apinode_common::{
+    auth::access::Access,
+    memory::{self, Watched},
+};
+use twofold_apinode_mysql as sql;
 use twofold_client_driver::handle::Handle;
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 
 use super::{Caller, Twofold, compression, routes};
-use crate::{
-    access::Access,
-    memory::{self, Watched},
-    sql,
-};
 
 /// The unread request data of a call and of a connection. See `QUEUED_MAX` in `intake.rs` for their ratio.
 const STREAM_WINDOW: u32 = 256 << 10;
@@ -54,14 +53,6 @@ const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
 /// It is closed if its client stalls while others need its memory.
 type Connection = Watched<Accepted<Caller>, Arc<memory::Connection>>;
-
-impl Connected for Connection {
-    type ConnectInfo = Caller;
-
-    fn connect_info(&self) -> Caller {
-        self.0.connect_info()
-    }
-}
 
 /// The gRPC server of one thread.
 #[derive(Debug)]

@@ -13,6 +13,18 @@ use tokio::{
 };
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
+use twofold_apinode_common::{
+    auth::{
+        access::{Permitted, Principal},
+        lock,
+        logins::AccountWatch,
+    },
+    durations::{self, Slow},
+};
+use twofold_apinode_mysql::{
+    self as sql,
+    triggers::{TriggerSession, Triggers},
+};
 use twofold_client_driver::{
     assemble::{Assembled, Shape},
     handle::{Handle, Held, Transaction},
@@ -43,13 +55,6 @@ use super::{
     status::{error_message, error_status},
     token_bytes, unexpected,
     unwritten::{Item, Unwritten},
-};
-use crate::{
-    access::{Permitted, Principal},
-    auth::{lock, logins::AccountWatch},
-    durations::{self, Slow},
-    sql,
-    triggers::{TriggerSession, Triggers},
 };
 
 /// Requests of a session that have not been answered; more wait in the client.

@@ -6,6 +6,7 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
+use twofold_apinode_common::auth::access::Principal;
 use twofold_grpc::v1::{self as pb, snapshot_request::Read};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -23,7 +24,6 @@ use super::{
     status::{error_status, status},
     unwritten::{Item, Unwritten},
 };
-use crate::access::Principal;
 
 /// Opens a snapshot and serves the requests on it until the stream ends, fails or exceeds its time limit.
 pub(super) fn open(

@@ -112,7 +112,10 @@ fn status_with(code: Code, failure: &Failure, message: String, mut info: HashMap
     let text = error.code.to_string();
     metadata.insert("twofold-code", MetadataValue::try_from(&text).expect("a code is ASCII"));
     if let Some(token) = &failure.token {
-        metadata.insert_bin(crate::tokens::METADATA, MetadataValue::from_bytes(&token.encode()));
+        metadata.insert_bin(
+            twofold_apinode_common::auth::tokens::METADATA,
+            MetadataValue::from_bytes(&token.encode()),
+        );
     }
     let mut details = ErrorDetails::with_error_info(text, DOMAIN, info);
     if let Some(delay) = retry_delay(error.code) {

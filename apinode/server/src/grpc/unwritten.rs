@@ -19,6 +19,7 @@ use tonic::{
     codegen::{BoxFuture, Service, http},
     server::NamedService,
 };
+use twofold_apinode_common::memory::{Connection, UnreadResponse};
 use twofold_client_driver::{
     admission::Places,
     handle::{Handle, Held},
@@ -27,7 +28,6 @@ use twofold_client_driver::{
 use twofold_proto::error::Error;
 
 use super::status::error_status;
-use crate::memory::{Connection, UnreadResponse};
 
 /// A response of a stream, and what is held for it.
 pub(super) type Item<T> = (Result<T, Status>, Option<Held>);

@@ -17,6 +17,14 @@ use axum::{
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
+use twofold_apinode_common::{
+    auth::{
+        access::{Access, Principal},
+        limits::Seat,
+        lock,
+    },
+    memory::{Purpose, Refusal, Reservation},
+};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -30,13 +38,7 @@ use super::{
     output::{Format, Integers},
     problem::{Problem, malformed},
 };
-use crate::{
-    access::{Access, Principal},
-    auth::lock,
-    grpc::{Caller, Twofold},
-    limits::Seat,
-    memory::{Purpose, Refusal, Reservation},
-};
+use crate::grpc::{Caller, Twofold};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const BODY_TIME: Duration = Duration::from_secs(60);

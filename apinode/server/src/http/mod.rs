@@ -42,11 +42,17 @@ use tokio::{
     time::timeout,
 };
 use tonic::codegen::Service;
+use twofold_apinode_common::{
+    auth::access::Access,
+    durations::{self, Slow},
+    memory::{self, Watched},
+    seats::{Frontend, Seats},
+};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
-    schema::Schema,
     time::ClusterTime,
 };
 use twofold_runtime::{
@@ -56,13 +62,7 @@ use twofold_runtime::{
 };
 
 use self::{call::Connection, problem::Problem};
-use crate::{
-    access::Access,
-    durations::{self, Slow},
-    grpc::{Caller, Twofold},
-    memory::{self, Watched},
-    seats::{Frontend, Seats},
-};
+use crate::grpc::{Caller, Twofold};
 
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -113,7 +113,7 @@ impl Server {
         place: usize,
         listener: TcpListener,
         handle: Handle,
-        statements: Arc<crate::sql::Server>,
+        statements: Arc<twofold_apinode_mysql::Server>,
         access: Access,
     ) {
         let service = Twofold::new(handle, statements);
@@ -169,7 +169,7 @@ async fn health(Extension(connection): Extension<Arc<Connection>>) -> Response {
 }
 
 struct Thread {
-    server: Arc<Server>,
+    pub(crate) server: Arc<Server>,
     router: Router,
     service: Twofold,
     access: Access,

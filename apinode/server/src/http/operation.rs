@@ -6,10 +6,12 @@ use twofold_client_driver::{assemble, draft::Draft};
 use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
+    catalog::{
+        ColumnDef, DeclaredType,
+        schema::{ColumnType, Schema},
+    },
     error::{Error, ErrorCode, counted},
     limits::COLUMNS_MAX,
-    schema::{ColumnType, Schema},
     time::ClusterTime,
 };
 use twofold_sql_accounts::{name::OWN_DATABASE, privilege::Privileges};

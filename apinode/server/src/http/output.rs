@@ -16,7 +16,11 @@ use twofold_client_driver::{
 };
 use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::ColumnDef, ids::TableId, result::ReturnedRow, schema::Schema, value::ValueRef, wire::Malformed,
+    catalog::{ColumnDef, schema::Schema},
+    ids::TableId,
+    operation::result::ReturnedRow,
+    row::value::ValueRef,
+    wire::Malformed,
 };
 use twofold_runtime::http::JSON;
 

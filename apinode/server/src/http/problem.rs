@@ -11,6 +11,7 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use prost::bytes::Bytes;
 use serde_json::{Value, json};
 use tonic::Code;
+use twofold_apinode_common::auth::tokens::Signer;
 use twofold_grpc::{abridged, v1 as pb};
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -18,10 +19,7 @@ use twofold_proto::{
 };
 
 use super::output;
-use crate::{
-    grpc::{status::error_message, token_bytes},
-    tokens::Signer,
-};
+use crate::grpc::{status::error_message, token_bytes};
 
 /// Bytes of a message, which can quote the request.
 const MESSAGE_MAX: usize = 1024;

@@ -5,11 +5,10 @@ use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde_json::json;
 use twofold_grpc::v1::{self as pb, operation::Kind};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     limits::REQUEST_OPERATIONS_MAX,
-    operation::OperationKind,
-    result::ResultRef,
-    schema::Schema,
+    operation::{OperationKind, result::ResultRef},
 };
 
 use super::{

@@ -2,11 +2,12 @@
 
 use axum::{body::Body, response::Response};
 use tokio::time::{Instant, timeout_at};
+use twofold_apinode_common::auth::access::Permitted;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     limits::COLUMNS_MAX,
-    schema::Schema,
 };
 
 use super::{
@@ -17,12 +18,9 @@ use super::{
     problem::{Problem, malformed},
     value::operand,
 };
-use crate::{
-    access::Permitted,
-    grpc::{
-        results::scanned_row,
-        scan::{Scan, too_late},
-    },
+use crate::grpc::{
+    results::scanned_row,
+    scan::{Scan, too_late},
 };
 
 pub(super) async fn all(call: Call) -> Result<Response, Problem> {

@@ -11,7 +11,7 @@ use twofold_expr::{types::SqlType, value::Datum};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use super::{

@@ -2,13 +2,11 @@
 
 use axum::response::Response;
 use serde_json::json;
+use twofold_apinode_common::auth::access::{Permitted, permit};
 use twofold_expr::declared::type_text;
 
 use super::{call::Call, operation::catalog_name, output, problem::Problem};
-use crate::{
-    access::{Permitted, permit},
-    grpc::results::definition,
-};
+use crate::grpc::results::definition;
 
 pub(super) async fn list(call: Call) -> Result<Response, Problem> {
     call.parameters(&[])?;

@@ -13,10 +13,9 @@ use twofold_expr::{
 };
 use twofold_grpc::v1::{self as pb, value::Kind};
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::{ColumnDef, schema::ColumnType},
     error::{Error, ErrorCode},
-    schema::ColumnType,
-    value::Value,
+    row::value::Value,
 };
 
 use super::json::Scalar;

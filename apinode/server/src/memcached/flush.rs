@@ -3,18 +3,18 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::sleep};
-use twofold_apinode::memcached::item;
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Operations, Options, Request, Results};
+use twofold_memcached::item;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     error::{Error, ErrorCode},
-    filter::Comparison,
     ids::PartitionId,
-    operation::{BodyRef, Change, Operation, OperationKind, Projection},
-    result::ResultRef,
-    schema::{Column, ColumnType, Schema, Table},
+    operation::{
+        BodyRef, Change, Operation, OperationKind, Projection, filter::Comparison, result::ResultRef,
+    },
+    row::value::{Value, ValueRef},
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::Reader,
 };
 use twofold_stream::rows;

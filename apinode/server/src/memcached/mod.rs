@@ -23,12 +23,17 @@ use tokio::{
     task::{spawn_local, yield_now},
     time::{self, Duration},
 };
-use twofold_apinode::memcached::{
-    Connection, Counters, RESULT_BYTES_MAX, Step,
-    binary::{self, REQUEST_MAGIC, sasl},
-    item::{self, Keyspace},
-    login::{Said, login},
+use twofold_apinode_common::{
+    auth::{
+        access::{Access, Permitted, Principal, Way, held, permit, require},
+        limits::Seat,
+    },
+    durations::{self, Slow},
+    evictions,
+    memory::{self, PartialRequest, Watched},
+    seats::{Frontend, Seats},
 };
+use twofold_apinode_mysql::triggers::Triggers;
 use twofold_client_driver::{
     admission::{self, Places},
     handle::Handle,
@@ -36,6 +41,12 @@ use twofold_client_driver::{
 use twofold_cluster_client::{
     request::{Dependency, Options, Results},
     tables::Tables,
+};
+use twofold_memcached::{
+    Connection, Counters, RESULT_BYTES_MAX, Step,
+    binary::{self, REQUEST_MAGIC, sasl},
+    item::{self, Keyspace},
+    login::{Said, login},
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -49,16 +60,6 @@ use twofold_sql_accounts::{
 use twofold_sql_runner::{NewRows, RowSession};
 
 use twofold_runtime::{panics::contain, revocation::Watch, tls::Stream};
-
-use crate::{
-    access::{Access, Permitted, Principal, Way, held, permit, require},
-    durations::{self, Slow},
-    evictions,
-    limits::Seat,
-    memory::{self, PartialRequest, Watched},
-    seats::{Frontend, Seats},
-    triggers::Triggers,
-};
 
 /// This protocol by ALPN.
 const PROTOCOL: &[u8] = b"memcached";
@@ -81,7 +82,7 @@ pub struct Server {
     seats: Arc<Seats>,
     bytes_read: AtomicU64,
     bytes_written: AtomicU64,
-    counters: [AtomicU64; Counters::COUNT],
+    pub(crate) counters: [AtomicU64; Counters::COUNT],
     started: Instant,
 }
 
@@ -183,7 +184,7 @@ impl Server {
             ("cas_enabled", "yes".into()),
             ("binding_protocol", "auto-negotiate".into()),
             ("auth_enabled_sasl", "yes".into()),
-            ("item_size_max", twofold_apinode::memcached::command::VALUE_MAX.to_string()),
+            ("item_size_max", twofold_memcached::command::VALUE_MAX.to_string()),
             ("flush_enabled", "yes".into()),
         ]
     }
@@ -204,8 +205,8 @@ type Keyspaces = [BTreeMap<Arc<Grants>, Bound>; 2];
 
 /// What the connections of one thread share.
 struct Thread {
-    server: Arc<Server>,
-    handle: Handle,
+    pub(crate) server: Arc<Server>,
+    pub(crate) handle: Handle,
     access: Access,
     triggers: Triggers,
     /// How operations on items are written, by what is known of the tables and by what may be used.

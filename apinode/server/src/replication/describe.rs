@@ -1,7 +1,10 @@
 //! Formats the keys and rows of conflicts.
 
 use twofold_expr::{types::SqlType, value::Datum};
-use twofold_proto::{catalog::ColumnDef, schema::Column, value::Value};
+use twofold_proto::{
+    catalog::{ColumnDef, schema::Column},
+    row::value::Value,
+};
 
 /// A JSON object of SQL values, in column order. Binary values are hexadecimal, and TIMESTAMP values are in UTC.
 pub(super) fn describe(values: &[(&Column, Value)]) -> String {

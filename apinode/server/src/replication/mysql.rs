@@ -9,6 +9,7 @@ use std::{
 };
 
 use futures_util::future::LocalBoxFuture;
+use twofold_apinode_mysql::{Place, Server, Thread};
 use twofold_client_driver::handle::Handle;
 use twofold_expr::error::{SqlError, codes};
 use twofold_mysql::{
@@ -18,8 +19,6 @@ use twofold_mysql::{
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_runtime::panics::contain;
 use twofold_sql_runner::{Outcome, Runner, Stop};
-
-use crate::sql::{Place, Server, Thread};
 
 /// The pause before the log's writer starts again.
 const WRITER_PAUSE: Duration = Duration::from_secs(1);

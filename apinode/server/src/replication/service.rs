@@ -5,6 +5,7 @@ use std::{future::ready, pin::pin, sync::Arc};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+use twofold_apinode_common::auth::access::Principal;
 use twofold_client_driver::handle::Handle;
 use twofold_grpc::replication::v1::{
     FollowRequest, FollowResponse, ProbeResponse,
@@ -18,7 +19,7 @@ use twofold_stream::{
     replication::{Mode, Source},
 };
 
-use crate::{access::Principal, grpc::status::error_status};
+use crate::grpc::status::error_status;
 
 /// The streams and probes of one API node.
 const STREAMS_MAX: usize = 16;

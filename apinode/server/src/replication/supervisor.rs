@@ -7,6 +7,8 @@ use tokio::{
     task::{JoinHandle, spawn_local},
     time::sleep,
 };
+use twofold_apinode_common::monitor::read_links;
+use twofold_apinode_mysql::Server;
 use twofold_client_driver::{connect::Connect, handle::Handle};
 use twofold_proto::{error::Error, ids::NodeId};
 use twofold_runtime::clock::random_seed;
@@ -17,7 +19,6 @@ use twofold_stream::replication::{
 };
 
 use super::{leases::Leases, mysql::Sql, receiver::Receiver};
-use crate::{monitor::read_links, sql::Server};
 
 /// How often the links are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,11 +3,10 @@
 use crate::common::conversation::Conversation;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{Column, ColumnType, Table},
     config::MemcachedPrefix,
     message::CatalogChange,
-    schema::{Column, ColumnType, Table},
-    value::ValueRef,
+    row::{collation::Collation, value::ValueRef},
 };
 
 fn prefix(prefix: &str, table: &str, key: &str, values: &str, flags: Option<&str>) -> MemcachedPrefix {

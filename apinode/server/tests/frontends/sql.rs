@@ -20,11 +20,11 @@ use crate::common::{
     mysql::{Client, Heard},
     real::Real,
 };
-use twofold_apinode_server::sql::Server;
+use twofold_apinode_mysql::Server;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Table},
     error::{Error, ErrorCode},
     message::CatalogChange,
-    schema::{Column, ColumnType, Table},
 };
 
 /// Serves from a thread of its own, which ends with the test's process.

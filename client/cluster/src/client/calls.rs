@@ -6,7 +6,7 @@ use twofold_proto::{
     error::Error,
     failure::TransactionToken,
     ids::{Epoch, IndexId, PartitionId, TableId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, LockOptions, QueryTarget},
     operation::OperationKind,
     prefetch,

@@ -7,7 +7,7 @@
 use twofold_proto::{
     catalog::Definitions,
     error::{Error, ErrorCode},
-    links::LinkId,
+    link::links::LinkId,
     message::{CatalogChange, CatalogConf, CatalogReq, Kind},
     time::{Duration, Time},
 };

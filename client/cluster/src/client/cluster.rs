@@ -10,8 +10,10 @@ use twofold_proto::{
     config::ClusterConfig,
     format,
     ids::{Endpoint, Epoch, Incarnation, PartitionId, WorkerId},
-    link::{FrameHeader, Message, Messages, Received},
-    links::{LinkEffect, LinkId, LinkInput},
+    link::{
+        FrameHeader, Message, Messages, Received,
+        links::{LinkEffect, LinkId, LinkInput},
+    },
     message::{self, Kind, Life},
     partition_set::PartitionSet,
     placement::PartitionMap,

@@ -8,7 +8,7 @@ use twofold_proto::{
     Durability,
     catalog::{CatalogTable, Definitions},
     ids::{Epoch, TableId},
-    links::LinkId,
+    link::links::LinkId,
     operation::OperationRef,
     wire::{Malformed, Reader},
 };

@@ -6,11 +6,13 @@ use std::{collections::VecDeque, mem, ops::Range};
 
 use twofold_proto::{
     Durability,
-    direct::{Attempt, DirectRead, LocalWorkers, Requests},
     figure::{Figure, FigureKind},
     ids::{Epoch, WorkerId},
     limits::KEY_BYTES_MAX,
-    links::LinkId,
+    link::{
+        direct::{Attempt, DirectRead, LocalWorkers, Requests},
+        links::LinkId,
+    },
     message::{Kind, Life},
     operation::{LockMode, OperationKind, OperationRef},
     time::Time,

@@ -7,7 +7,7 @@ use twofold_proto::{
     failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Optimistic, Outcome, ROLLBACK, ScanReq,
         SnapshotReq, Status, TransactionReq, TransactionState, UNDO, WhenLocked,

@@ -14,7 +14,7 @@ use twofold_proto::{
     failure::Failure,
     format::ClusterVersion,
     ids::{Endpoint, Epoch, PartitionId, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Outcome, Status, TransactionState},
     time::{Duration, Time},
     wire::{Malformed, Reader, Writer},

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, NodeId},
-    links::LinkId,
+    link::links::LinkId,
     message::{InspectConf, InspectReq, Kind, Report, Subject},
     time::{Duration, Time},
 };

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::{Definitions, Purpose},
-    catalog_delta::CatalogDelta,
-    constraint::Constraints,
+    catalog::{
+        Definitions, Purpose,
+        constraint::Constraints,
+        delta::CatalogDelta,
+        redefine::{Redefinition, ViewRename},
+        schema::{Column, Index, Table},
+        sql_view::SqlView,
+        stored_program::{ProgramChange, StoredProgram},
+    },
     error::ErrorCode,
     message::{Catalog, CatalogChange},
-    redefine::{Redefinition, ViewRename},
-    schema::{Column, Index, Table},
-    sql_view::SqlView,
-    stored_program::{ProgramChange, StoredProgram},
 };
 
 pub(super) enum Fate {

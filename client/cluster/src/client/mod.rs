@@ -80,7 +80,7 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, TransactionId},
     limits::{CLIENT_LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Catalog, Outcome},
     operation::OperationRef,

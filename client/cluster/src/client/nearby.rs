@@ -1,6 +1,6 @@
 //! Sends reads of READ_BACKUP tables to the replica in the client's availability zone.
 
-use twofold_proto::{links::LinkId, operation::OperationRef, view::MemberState, wire::Reader};
+use twofold_proto::{link::links::LinkId, operation::OperationRef, view::MemberState, wire::Reader};
 
 use super::{
     Client,

@@ -6,16 +6,17 @@
 
 use hashbrown::HashTable;
 use twofold_proto::{
-    collation::bytes_prefix,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{Epoch, PartitionId, TableId},
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
-    links::LinkId,
-    locking_scan::LockingProgram,
+    link::links::LinkId,
     message::{self, ScanConf, TransactionState},
-    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef},
-    result::ResultCode,
+    operation::{
+        BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef, locking_scan::LockingProgram,
+        result::ResultCode,
+    },
+    row::collation::bytes_prefix,
     wire::{Malformed, Reader, Writer},
 };
 

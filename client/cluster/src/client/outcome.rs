@@ -5,11 +5,11 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     failure::{Failure, TransactionToken},
     ids::Epoch,
-    links::LinkId,
+    link::links::LinkId,
     message::{
         Kind, Outcome, Status, StatusConf, StatusReq, TransactionState, control_with_tail, put_control,
     },
-    reply,
+    operation::reply,
     time::Duration,
     wire::Malformed,
 };

@@ -2,7 +2,7 @@
 //! worker, it is answered with the current primaries, and [`crate::query::Streams`] splits it.
 
 use twofold_proto::{
-    links::LinkId,
+    link::links::LinkId,
     message::{QueryConf, QueryRef, QueryTarget, TransactionState},
     partition_set::PartitionSet,
     wire::{Malformed, Reader},

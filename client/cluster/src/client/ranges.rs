@@ -4,21 +4,19 @@
 //! all have answered, the step begins anew under the next one. Nothing is kept from step to step: what was answered is in the
 //! index's order, so its last entry says where to go on, whoever is asked then.
 //!
-//! Groups (`twofold_proto::aggregate`) have no place in that order, and nothing can be taken from them again. So they are answered when all
+//! Groups (`twofold_proto::operation::aggregate`) have no place in that order, and nothing can be taken from them again. So they are answered when all
 //! workers have told of the same entries: who has gone further than another is asked again, for less.
 
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    collation::bytes_prefix,
     error::{Error, ErrorClass, ErrorCode},
     failure::Failure,
     ids::{PartitionId, ViewNumber},
-    index::EntryRange,
-    links::LinkId,
-    locking_scan::LockingProgram,
+    link::links::LinkId,
     message::{RangeConf, RangeReq},
-    operation::{BodyRef, OperationKind},
+    operation::{BodyRef, OperationKind, locking_scan::LockingProgram},
+    row::{collation::bytes_prefix, index::EntryRange},
     wire::{Malformed, Reader},
 };
 

@@ -2,13 +2,15 @@
 //! neither the catalog nor the requests that clients have yet to send. See `docs/internals/schema-changes.md`.
 
 use twofold_proto::{
-    catalog::{Definitions, Purpose},
-    catalog_delta::{CatalogDelta, TableEntry},
+    catalog::{
+        Definitions, Purpose,
+        delta::{CatalogDelta, TableEntry},
+        redefine::displaces_data,
+    },
     error::{Error, ErrorCode},
     ids::{Epoch, TableId, TableSet},
     message::{CatalogChange, Outcome, Status},
     operation::OperationRef,
-    redefine::displaces_data,
     time::{Duration, Time},
     wire::Reader,
 };

@@ -10,7 +10,7 @@ use std::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId, TableSet, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Optimistic, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
     placement::PartitionMap,
     time::{Duration, Time},

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, StreamReply, StreamRequest, control_with_tail},
     time::Time,
     wire::Malformed,

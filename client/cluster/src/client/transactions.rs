@@ -9,14 +9,16 @@ use twofold_proto::{
     failure::{Failure, TransactionToken},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         BEGIN, BLIND, COMMIT, LockOptions, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef,
         TransactionState, UNDO,
     },
-    operation::{LockMode, OperationRef},
-    range_write::{self, RangeResult},
-    routine::{self, RoutineResult},
+    operation::{
+        LockMode, OperationRef,
+        range_write::{self, RangeResult},
+        routine::{self, RoutineResult},
+    },
     time::{Duration, Time},
     wire::{Malformed, Reader, Writer},
 };

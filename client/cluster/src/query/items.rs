@@ -1,14 +1,13 @@
 //! The items of a query scan: its keys, its ranges, or a single item for a whole table.
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::{IndexId, PartitionId},
-    index::EntryRange,
-    key::distribution_hash,
     limits::KEY_BYTES_MAX,
     message::{ALL_TAGS, StepRange, StepSource},
     placement::KeyHash,
-    schema::Schema,
+    row::{index::EntryRange, key::distribution_hash},
 };
 
 use super::QuerySource;
@@ -129,7 +128,8 @@ impl Items {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::schema::{Column, ColumnType, Index, IndexState, Table};
+
+    use twofold_proto::catalog::schema::{Column, ColumnType, Index, IndexState, Table};
 
     use super::*;
 

@@ -8,9 +8,9 @@ mod streams;
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::schema::Schema,
     ids::{IndexId, PartitionId},
-    index::EntryRange,
-    schema::Schema,
+    row::index::EntryRange,
 };
 
 pub use streams::{StepId, StepLimits, Streams};

@@ -1,15 +1,17 @@
-//! Scanned rows that need [large values](twofold_proto::large). A data node returns them as they are stored, and the scan reads
+//! Scanned rows that need [large values](twofold_proto::row::large). A data node returns them as they are stored, and the scan reads
 //! them again by key, one at a time, so that it holds at most one such row.
 
 use twofold_cluster_client::request::{Operations, Options, Results};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
-    filter::{Comparison, FilterBuilder},
-    operation::{BodyRef, Operation, OperationKind, OperationRef},
-    result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
+    operation::{
+        BodyRef, Operation, OperationKind, OperationRef,
+        filter::{Comparison, FilterBuilder},
+        result::{ResultCode, ResultHead, ResultRef, ReturnedRow},
+    },
     row::RowRef,
-    schema::Schema,
     wire::{Malformed, Reader},
 };
 

@@ -2,8 +2,7 @@
 
 use MemberState::Up;
 use twofold_proto::{
-    link::{FRAME_HEADER, FrameHeader, Link},
-    links::LinkEffect,
+    link::{FRAME_HEADER, FrameHeader, Link, links::LinkEffect},
     message::{EpochOrd, GoneOrd, Kind},
     wire::Writer,
 };

@@ -2,8 +2,7 @@
 
 use MemberState::{Ready, Syncing, Up};
 use twofold_proto::{
-    link::{Hello, HelloReply},
-    links::LinkEffect,
+    link::{Hello, HelloReply, links::LinkEffect},
     message::{Catalog, Kind},
     view::Leases,
 };

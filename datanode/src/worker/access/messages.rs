@@ -4,7 +4,7 @@ use twofold_proto::{
     access::is_coordinated_by,
     error::Error,
     ids::{Epoch, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         BEGIN, COMMIT, IndependentWrite, Kind, Optimistic, QueryRef, QueryReq, ROLLBACK, RangeReq,
         SERIALIZABLE, ScanReq, SealReq, SnapshotReq, Status, StatusConf, StatusReq, TransactionReq, UNDO,

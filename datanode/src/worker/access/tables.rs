@@ -7,14 +7,13 @@ use std::{
 
 use twofold_proto::{
     access::{Grant, Right},
-    catalog::{CatalogTable, Definitions, Purpose},
+    catalog::{CatalogTable, Definitions, Purpose, schema::Schema},
     error::{Error, ErrorCode},
     ids::{Incarnation, TableId},
-    key::distribution_hash,
-    metadata_lock::Binding,
-    operation::{BodyRef, LockMode, OperationKind, OperationRef},
-    range_lock::LockedRange,
-    schema::Schema,
+    operation::{
+        BodyRef, LockMode, OperationKind, OperationRef, metadata_lock::Binding, range_lock::LockedRange,
+    },
+    row::key::distribution_hash,
 };
 
 use super::{Awaited, messages::Verdict};

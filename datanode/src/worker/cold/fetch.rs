@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
 use smallvec::SmallVec;
-use twofold_proto::{error::Error, ids::TransactionId, links::LinkId, message::Kind};
+use twofold_proto::{error::Error, ids::TransactionId, link::links::LinkId, message::Kind};
 use twofold_storage::{
     cold::Address,
     store::{RowHandle, Store},

@@ -1,9 +1,9 @@
 //! The cold rows that key operations need.
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::Error,
     operation::{OperationKind, OperationRef},
-    schema::Schema,
     wire::Reader,
 };
 use twofold_redis::operation::is_command;

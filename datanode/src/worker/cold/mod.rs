@@ -23,10 +23,12 @@ mod spill;
 use std::sync::Arc;
 
 use twofold_proto::{
-    disk_table::DiskTableReport,
+    catalog::{
+        disk_table::DiskTableReport,
+        schema::{ColumnType, Schema},
+    },
     figure::{Figure, FigureKind},
     ids::Endpoint,
-    schema::{ColumnType, Schema},
     time::{Duration, Time},
 };
 use twofold_redis::value::head::KeyHead;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, PartitionId, TableId, Version},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, control_with_tail, put_control},
     view::MemberState,
     wire::{Malformed, Writer},

@@ -4,7 +4,7 @@ use std::{fmt::Debug, sync::Arc};
 
 use twofold_proto::{
     ids::{Endpoint, Epoch, TableSet, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
 };
 
 use super::{Action, Context};

@@ -1,6 +1,6 @@
 //! What the requests of clients need from the disks. See `docs/internals/durability.md`.
 
-use twofold_proto::{ids::Epoch, links::LinkId};
+use twofold_proto::{ids::Epoch, link::links::LinkId};
 
 use super::Context;
 

@@ -4,7 +4,7 @@ use std::mem;
 
 use twofold_proto::{
     ids::Epoch,
-    links::{LinkId, Links},
+    link::links::{LinkId, Links},
     message::Kind,
     wire::{Writer, put_block_with},
 };

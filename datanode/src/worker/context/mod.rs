@@ -23,7 +23,7 @@ use twofold_proto::{
     config::ClusterConfig,
     format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, TransactionId},
-    links::{LinkEffect, LinkId, Links},
+    link::links::{LinkEffect, LinkId, Links},
     message::{Coordinator, Kind, Life, put_control},
     time::{ClusterTime, Time},
 };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     ids::{PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Coordinator, DecideReq, Kind, OutcomeReq, PrepareReq},
     time::{Duration, Time},
 };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     ids::{Epoch, PartitionId, TransactionId, ViewNumber},
-    links::{LinkId, Links},
+    link::links::{LinkId, Links},
     message::{Coordinator, Life},
 };
 

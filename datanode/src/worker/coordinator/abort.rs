@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, Incarnation, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Outcome, TransactionState, WoundOrd},
     time::Duration,
 };

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    constraint::{ReferentialAction, Relation, split_name},
+    catalog::constraint::{ReferentialAction, Relation, split_name},
     ids::TableId,
 };
 

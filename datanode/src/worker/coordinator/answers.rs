@@ -3,9 +3,9 @@
 use twofold_proto::{
     error::Error,
     ids::{Epoch, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Outcome, TransactionConf, TransactionRef, TransactionState, put_control},
-    reply,
+    operation::reply,
     wire::Writer,
 };
 

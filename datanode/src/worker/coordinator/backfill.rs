@@ -4,15 +4,16 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    catalog::{
+        schema::{Index, IndexState},
+        unique::entry_changes,
+    },
     error::{Error, ErrorClass, ErrorCode},
-    evaluate::CurrentRow,
     ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{IndependentWrite, Outcome},
-    operation::{LockMode, Operation, OperationKind},
-    schema::{Index, IndexState},
+    operation::{LockMode, Operation, OperationKind, evaluate::CurrentRow},
     topology::CopyState,
-    unique::entry_changes,
 };
 
 use super::CoordinatorState;

@@ -4,8 +4,10 @@ use smallvec::SmallVec;
 use twofold_proto::{
     ids::{Endpoint, PartitionId, TransactionId},
     message::{BEGIN, BLIND, COMMIT, ExecuteReq, Kind, PREPARE, TENTATIVE, TransactionReq, put_control},
-    operation::OperationRef,
-    result::{ResultCode, ResultHead},
+    operation::{
+        OperationRef,
+        result::{ResultCode, ResultHead},
+    },
     wire::{Malformed, Reader, Writer},
 };
 

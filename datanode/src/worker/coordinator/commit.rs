@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     format::ClusterVersion,
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         DecideConf, DecideReq, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
         TransactionConf, TransactionState, WriteSetHeader, put_control,

@@ -1,25 +1,31 @@
 //! The TC's part in unique indexes and fully replicated tables: when the operations of a statement have run it has the entries and the
-//! copies changed that they concern, and answers then. See `twofold_proto::unique` and `twofold_proto::copies`.
+//! copies changed that they concern, and answers then. See `twofold_proto::catalog::unique` and `twofold_proto::catalog::copies`.
 
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    catalog::{
+        global_index::ROW_KEY_BYTES_MAX,
+        schema::{Index, Schema},
+        unique::{EntryChange, ROW_COLUMN, duplicate, named_row},
+    },
     error::{Error, ErrorCode},
-    filter::{Comparison, Condition},
-    global_index::ROW_KEY_BYTES_MAX,
     ids::{GroupId, IndexId, TableId, TransactionId},
-    large::{PARTS_CHANGE, Reference},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     message::ExecuteRef,
-    metadata_lock::Binding,
-    operation::{BodyRef, Columns, Operation, OperationKind, OperationRef},
+    operation::{
+        BodyRef, Columns, Operation, OperationKind, OperationRef,
+        filter::{Comparison, Condition},
+        metadata_lock::Binding,
+        result::{Refusal, ResultCode, ResultRef},
+    },
     placement::Groups,
-    result::{Refusal, ResultCode, ResultRef},
-    row::encode_row,
-    schema::{Index, Schema},
+    row::{
+        encode_row,
+        large::{PARTS_CHANGE, Reference},
+        value::ValueRef,
+    },
     topology::CopyState,
-    unique::{EntryChange, ROW_COLUMN, duplicate, named_row},
-    value::ValueRef,
     wire::{Malformed, Reader},
 };
 

@@ -15,22 +15,28 @@ use std::{
 };
 
 use twofold_proto::{
-    constraint::{CASCADE_DEPTH_MAX, CascadedRow, ReferentialAction, Relation},
+    catalog::{
+        constraint::{CASCADE_DEPTH_MAX, CascadedRow, ReferentialAction, Relation},
+        schema::Schema,
+        unique::{EntryChange, encode_entry_key},
+    },
     error::{Error, ErrorCode},
-    filter::Comparison,
     ids::{PartitionId, TableId},
-    index::EntryRange,
-    key::encode_key,
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
-    metadata_lock::{Binding, Intent},
-    operation::{Change, Columns, LockMode, Operation, OperationKind},
-    range_write::template,
-    result::{Refusal, ResultCode, ResultRef},
-    row::encode_row,
-    schema::Schema,
+    operation::{
+        Change, Columns, LockMode, Operation, OperationKind,
+        filter::Comparison,
+        metadata_lock::{Binding, Intent},
+        range_write::template,
+        result::{Refusal, ResultCode, ResultRef},
+    },
+    row::{
+        encode_row,
+        index::EntryRange,
+        key::encode_key,
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    unique::{EntryChange, encode_entry_key},
-    value::{Value, ValueRef},
     wire::{Malformed, Reader},
 };
 

@@ -1,14 +1,16 @@
 //! Reads or writes rows by their entries in a unique index, for one request of the client. See `docs/internals/indexes.md`.
 
 use twofold_proto::{
+    catalog::unique::{self, named_row},
     error::{Error, ErrorCode},
     ids::TransactionId,
-    key::distribution_hash,
     message::{BEGIN, COMMIT, ExecuteRef, LockOptions, TransactionReq, WhenLocked},
-    operation::{OperationKind, OperationRef},
-    result::{ResultCode, ResultHead, ResultRef},
+    operation::{
+        OperationKind, OperationRef,
+        result::{ResultCode, ResultHead, ResultRef},
+    },
+    row::key::distribution_hash,
     time::Duration,
-    unique::{self, named_row},
     wire::{Malformed, Reader},
 };
 

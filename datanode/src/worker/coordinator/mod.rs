@@ -38,7 +38,7 @@ use twofold_expr::program::routine::RoutineCache;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         BEGIN, COMMIT, ExecuteRef, Kind, LockOptions, Outcome, Report, Subject, TABLE_LOCK_TIMESTAMP,
         TransactionReport, TransactionReq, TransactionStage,

@@ -6,11 +6,13 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, TransactionId},
     limits::TRANSACTION_BYTES_MAX,
-    links::LinkId,
-    metadata_lock::{Binding, Intent},
-    operation::OperationRef,
+    link::links::LinkId,
+    operation::{
+        OperationRef,
+        metadata_lock::{Binding, Intent},
+        range_write::{RangeResult, RangeWrite, Rest, is_anchor},
+    },
     placement::KeyHash,
-    range_write::{RangeResult, RangeWrite, Rest, is_anchor},
     wire::{Malformed, Writer},
 };
 

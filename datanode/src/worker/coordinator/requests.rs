@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    catalog::unique,
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId, TransactionId},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         BEGIN, BLIND, COMMIT, IndependentWrite, Kind, LockOptions, ROLLBACK, SERIALIZABLE,
         TABLE_LOCK_TIMESTAMP, TransactionConf, TransactionReq, TransactionState, UNDO, UndoOrd,
     },
-    metadata_lock::MetadataRequest,
-    operation::{LockMode, OperationKind, OperationRef},
-    range_write::{self, is_range_write},
-    routine, unique,
+    operation::{
+        LockMode, OperationKind, OperationRef,
+        metadata_lock::MetadataRequest,
+        range_write::{self, is_range_write},
+        routine,
+    },
     wire::{Malformed, Reader},
 };
 

@@ -5,9 +5,9 @@
 //! a transaction waits for one lock at a time.
 
 use twofold_proto::{
+    catalog::unique::EntryChange,
     ids::{Endpoint, TransactionId},
     message::{Kind, WhenLocked, YieldOrd},
-    unique::EntryChange,
     wire::Reader,
 };
 

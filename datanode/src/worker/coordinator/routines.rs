@@ -6,10 +6,9 @@ use twofold_expr::program::routine::{Call, Ending, Outcome, Run};
 use twofold_proto::{
     error::Error,
     ids::TransactionId,
-    links::LinkId,
+    link::links::LinkId,
     message::{COMMIT, LockOptions, TransactionReq, WhenLocked},
-    metadata_lock::Binding,
-    routine::Writes,
+    operation::{metadata_lock::Binding, routine::Writes},
     time::Time,
     wire::Malformed,
 };

@@ -10,8 +10,7 @@ use twofold_proto::{
     error::Error,
     ids::{TableId, TransactionId},
     message::{ExecuteRef, Kind, WhenLocked},
-    operation::{OperationKind, OperationRef},
-    range_lock::LockedRange,
+    operation::{OperationKind, OperationRef, range_lock::LockedRange},
     time::Duration,
     wire::Reader,
 };

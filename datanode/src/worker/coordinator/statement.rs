@@ -8,11 +8,13 @@ use twofold_proto::{
         ALONE, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Kind, LockOptions, SERIALIZABLE, TENTATIVE,
         TransactionConf, TransactionState, UndoOrd, WhenLocked,
     },
-    metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef},
+    operation::{
+        OperationKind, OperationRef,
+        metadata_lock::{Binding, Intent},
+        range_lock::LockedRange,
+        result::ResultCode,
+    },
     placement::KeyHash,
-    range_lock::LockedRange,
-    result::ResultCode,
     topology::CopyState,
     wire::{Malformed, Reader, Writer},
 };

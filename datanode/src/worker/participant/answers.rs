@@ -3,7 +3,7 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Coordinator, DecideConf, Kind, PrepareConf, PrepareRef},
 };
 

@@ -12,18 +12,22 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::{Error, ErrorCode},
     ids::{IndexId, PartitionId},
-    index::{EntryRange, encode_entry},
-    key::distribution_hash,
     message::Image,
-    metadata_lock::Binding,
-    operation::{LockMode, Operation, OperationKind, OperationRef},
+    operation::{
+        LockMode, Operation, OperationKind, OperationRef,
+        metadata_lock::Binding,
+        range_lock::LockedRange,
+        result::{ResultCode, ResultHead, ResultRef},
+    },
     placement::KeyHash,
-    range_lock::LockedRange,
-    result::{ResultCode, ResultHead, ResultRef},
-    row::RowRef,
-    schema::{Index, Schema},
+    row::{
+        RowRef,
+        index::{EntryRange, encode_entry},
+        key::distribution_hash,
+    },
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 use twofold_storage::lock::LockId;

@@ -3,7 +3,7 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TransactionId,
-    links::LinkId,
+    link::links::LinkId,
     message::{self, IndependentWrite, Kind, LockOptions, Outcome},
     operation::OperationRef,
     wire::{Malformed, Reader},

@@ -1,14 +1,16 @@
 //! Weakens the lock of a read whose binding states its [`Intent`]. See `docs/internals/locking.md`.
 
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::{Error, ErrorCode},
-    evaluate::CurrentRow,
-    filter::Condition,
     ids::PartitionId,
-    index::{EntryRange, encode_entry, truncation},
-    metadata_lock::{Binding, Intent},
-    operation::OperationRef,
-    schema::{Index, Schema},
+    operation::{
+        OperationRef,
+        evaluate::CurrentRow,
+        filter::Condition,
+        metadata_lock::{Binding, Intent},
+    },
+    row::index::{EntryRange, encode_entry, truncation},
 };
 use twofold_storage::{
     lock::{LockKey, Mode},

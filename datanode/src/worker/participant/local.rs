@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    change::{Notes, RowChange},
-    evaluate::CurrentRow,
+    catalog::schema::Schema,
     ids::{Endpoint, IndexId, PartitionId, TableId, TransactionId, Version},
     limits::PARTITIONS,
-    links::LinkId,
+    link::links::LinkId,
     message::{Coordinator, Image, LockOptions},
-    operation::OperationRef,
+    operation::{
+        OperationRef,
+        change::{Notes, RowChange},
+        evaluate::CurrentRow,
+    },
     prefetch,
     row::RowRef,
-    schema::Schema,
     time::{ClusterTime, Time},
     wire::Reader,
 };
@@ -257,7 +259,7 @@ pub(in crate::worker) struct HeldTable {
 /// Added to the [`Local::position`] of a lock that was taken for a later insert.
 pub(super) const FOR_INSERT: u64 = 1;
 
-/// Changes of entries and copies, encoded (`twofold_proto::unique`).
+/// Changes of entries and copies, encoded (`twofold_proto::catalog::unique`).
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Changes(pub Vec<u8>);
 

@@ -4,8 +4,7 @@ use twofold_proto::{
     error::Error,
     ids::PartitionId,
     message::{Kind, WhenLocked, WoundOrd},
-    operation::{LockMode, OperationRef},
-    range_write::is_range_write,
+    operation::{LockMode, OperationRef, range_write::is_range_write},
 };
 use twofold_storage::lock::{Acquired, LockId, LockKey, Mode};
 

@@ -4,19 +4,23 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    evaluate::{CurrentRow, append_scanned},
+    catalog::schema::{Index, Schema},
     ids::{PartitionId, TableId, TransactionId},
-    index::{EntryRange, encode_entry},
-    key::distribution_hash,
     limits::{ENTRY_BYTES_MAX, SCAN_BATCH_BYTES},
-    links::LinkId,
-    locking_scan::{Candidate, Claim, Contended, LockingProgram},
+    link::links::LinkId,
     message::{Image, TABLE_LOCK_TIMESTAMP},
-    operation::{BodyRef, OperationKind, Projection},
+    operation::{
+        BodyRef, OperationKind, Projection,
+        evaluate::{CurrentRow, append_scanned},
+        locking_scan::{Candidate, Claim, Contended, LockingProgram},
+        result::{Refusal, ResultCode},
+    },
     partition_set::PartitionSet,
-    result::{Refusal, ResultCode},
-    row::RowRef,
-    schema::{Index, Schema},
+    row::{
+        RowRef,
+        index::{EntryRange, encode_entry},
+        key::distribution_hash,
+    },
     wire::{Reader, Writer, put_block_with},
 };
 use twofold_storage::{

@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     message::WhenLocked,
-    metadata_lock::{Barred, Binding, Intent, MetadataRequest},
-    operation::{OperationKind, OperationRef},
-    range_lock::LockedRange,
-    result::ResultCode,
-    schema::Schema,
+    operation::{
+        OperationKind, OperationRef,
+        metadata_lock::{Barred, Binding, Intent, MetadataRequest},
+        range_lock::LockedRange,
+        result::ResultCode,
+    },
 };
 use twofold_storage::lock::{Mode, Woken};
 

@@ -1,10 +1,12 @@
 //! What operations leave in their transaction: results, follow-ups and pending versions.
 
 use twofold_proto::{
-    change::{Notes, RowChange},
     ids::{PartitionId, TableId},
     message::Image,
-    reply::PLAIN_RESULT_BYTES,
+    operation::{
+        change::{Notes, RowChange},
+        reply::PLAIN_RESULT_BYTES,
+    },
     time::ClusterTime,
 };
 use twofold_storage::lock::LockId;

@@ -6,7 +6,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId, TransactionId},
     message::{Coordinator, DecideReq, Outcome, Participant, PrepareReq, WriteSetHeader},
-    reply,
+    operation::reply,
 };
 use twofold_storage::{lock::LockKey, store::Place};
 

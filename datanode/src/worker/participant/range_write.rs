@@ -4,21 +4,22 @@
 //! as ordinary operations, in the same event-loop iteration. It waits only for prepared transactions, and only before a chunk.
 
 use twofold_proto::{
+    catalog::schema::{Index, Schema},
     error::Error,
-    evaluate::{CurrentRow, holds_with},
-    filter::Filter,
     ids::{PartitionId, TransactionId},
-    index::EntryRange,
-    key::distribution_hash,
     limits::TRANSACTION_BYTES_MAX,
-    metadata_lock::{Binding, Intent},
-    operation::{BodyRef, LockMode, Operation, OperationRef},
+    operation::{
+        BodyRef, LockMode, Operation, OperationRef,
+        evaluate::{CurrentRow, holds_with},
+        filter::Filter,
+        metadata_lock::{Binding, Intent},
+        range_lock::LockedRange,
+        range_write::{RangeResult, RangeWrite},
+        result::ResultRef,
+    },
     partition_set::PartitionSet,
     placement::KeyHash,
-    range_lock::LockedRange,
-    range_write::{RangeResult, RangeWrite},
-    result::ResultRef,
-    schema::{Index, Schema},
+    row::{index::EntryRange, key::distribution_hash},
     wire::{Reader, Writer, put_block_with},
 };
 use twofold_redis::operation::is_command;

@@ -4,16 +4,18 @@
 use std::{cell::Cell, collections::BTreeSet};
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::CurrentRow,
     ids::{PartitionId, TableId, TransactionId},
     message::{Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
-    metadata_lock::Binding,
-    operation::{LockMode, OperationRef},
-    range_lock::{LockedRange, Release},
-    result::ResultCode,
+    operation::{
+        LockMode, OperationRef,
+        evaluate::CurrentRow,
+        metadata_lock::Binding,
+        range_lock::{LockedRange, Release},
+        result::ResultCode,
+    },
     row::RowRef,
-    schema::Schema,
     time::ClusterTime,
 };
 use twofold_storage::{

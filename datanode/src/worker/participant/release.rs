@@ -1,14 +1,14 @@
 //! Key locks that protect nothing, and are given up or weakened before their transaction ends. See `docs/internals/locking.md`.
 
 use twofold_proto::{
-    catalog::Purpose,
+    catalog::{Purpose, replication::Role, schema::Schema},
     ids::PartitionId,
-    metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef},
-    range_lock::Release,
-    replication::Role,
-    result::ResultCode,
-    schema::Schema,
+    operation::{
+        OperationKind, OperationRef,
+        metadata_lock::{Binding, Intent},
+        range_lock::Release,
+        result::ResultCode,
+    },
 };
 use twofold_storage::{
     fragment::row_tag,

@@ -9,9 +9,11 @@ use twofold_proto::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, IndependentWrite, Kind,
         LockOptions, PREPARE, SERIALIZABLE, TENTATIVE, WhenLocked,
     },
-    metadata_lock::Binding,
-    operation::{OperationKind, OperationRef},
-    result::{ResultCode, ResultHead},
+    operation::{
+        OperationKind, OperationRef,
+        metadata_lock::Binding,
+        result::{ResultCode, ResultHead},
+    },
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 

@@ -4,8 +4,10 @@
 //! the worker, it returns without an answer instead.
 
 use twofold_proto::{
-    direct::{Attempt, DirectRead, Requests},
-    links::LinkId,
+    link::{
+        direct::{Attempt, DirectRead, Requests},
+        links::LinkId,
+    },
     message::Kind,
     time::Time,
     wire::Reader,

@@ -1,13 +1,15 @@
 //! Reads of one committed row.
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::Error,
-    evaluate::{CurrentRow, evaluate},
-    links::LinkId,
+    link::links::LinkId,
     message::Kind,
-    metadata_lock::Binding,
-    operation::{LockMode, OperationKind, OperationRef},
-    schema::Schema,
+    operation::{
+        LockMode, OperationKind, OperationRef,
+        evaluate::{CurrentRow, evaluate},
+        metadata_lock::Binding,
+    },
     time::ClusterTime,
     wire::{Malformed, Reader, Writer},
 };

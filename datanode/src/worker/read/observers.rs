@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twofold_proto::{links::LinkId, message::Kind};
+use twofold_proto::{link::links::LinkId, message::Kind};
 
 use super::snapshot::SnapshotRef;
 use crate::worker::{context::Context, replica::WriteSets};

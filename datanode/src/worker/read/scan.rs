@@ -1,14 +1,13 @@
 //! Steps of scans, by partition or by a range of an ordered index.
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId},
     limits::SCAN_BATCH_BYTES,
-    links::LinkId,
-    locking_scan::LockingProgram,
+    link::links::LinkId,
     message::{Kind, RangeConf, RangeReq, ScanConf, ScanReq},
-    result::Refusal,
-    schema::Schema,
+    operation::{locking_scan::LockingProgram, result::Refusal},
     wire::{Malformed, Writer},
 };
 use twofold_storage::store::{RangeStep, ScanLimit, ScanStep};

@@ -6,17 +6,19 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::CurrentRow,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{
         Kind, Optimistic, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through,
     },
-    metadata_lock::{Binding, MetadataRequest},
-    operation::{LockMode, OperationKind, OperationRef},
+    operation::{
+        LockMode, OperationKind, OperationRef,
+        evaluate::CurrentRow,
+        metadata_lock::{Binding, MetadataRequest},
+    },
     partition_set::PartitionSet,
-    schema::Schema,
     time::ClusterTime,
     view::MemberState,
     wire::{Malformed, Reader, Writer},

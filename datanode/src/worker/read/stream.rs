@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    change::{Notes, RowChange, key_note},
+    catalog::replication::{Role, Stamp},
     error::{Error, ErrorCode},
-    evaluate::CurrentRow,
     ids::{Epoch, TableId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
-    replication::{Role, Stamp},
+    operation::{
+        change::{Notes, RowChange, key_note},
+        evaluate::CurrentRow,
+    },
     wire::Malformed,
 };
 

@@ -6,12 +6,11 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::Action,
     ids::Epoch,
+    operation::{evaluate::Action, reply::LONG_RESULTS_BYTES_MAX},
     placement::KeyHash,
-    reply::LONG_RESULTS_BYTES_MAX,
-    schema::Schema,
     time::ClusterTime,
     wire::{Malformed, Writer},
 };

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    catalog::replication::Role,
     ids::{PartitionId, TableId},
     operation::{LockMode, OperationKind, OperationRef},
     placement::KeyHash,
-    replication::Role,
 };
 use twofold_redis::{
     event::Event,

@@ -12,12 +12,12 @@ mod write;
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, TableId, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     operation::OperationRef,
     random::Random,
-    schema::Schema,
 };
 use twofold_redis::{
     event::Event,

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    change::Notes,
+    catalog::replication::Role,
     ids::{PartitionId, TableId},
+    operation::change::Notes,
     placement::KeyHash,
-    replication::Role,
 };
 use twofold_redis::{layout, value::head::KeyHead};
 use twofold_storage::{

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::PartitionId,
-    links::LinkId,
+    link::links::LinkId,
     time::{Duration, Time},
 };
 use twofold_redis::{

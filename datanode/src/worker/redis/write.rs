@@ -2,13 +2,11 @@
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    change::Notes,
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::Action,
     message::Image,
-    operation::OperationRef,
+    operation::{OperationRef, change::Notes, evaluate::Action},
     row::RowRef,
-    schema::Schema,
     time::ClusterTime,
     wire::{Malformed, Writer, put_block_with},
 };

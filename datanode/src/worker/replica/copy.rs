@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use twofold_proto::{
     ids::{Endpoint, Epoch, PartitionId, TableId, Version, ViewNumber},
     limits::MESSAGE_BYTES_MAX,
-    links::LinkId,
+    link::links::LinkId,
     message::{CopyBeginOrd, CopyRow, Image, Kind, Life, control_with_tail, put_control},
     time::{Duration, Time},
     view::MemberState,

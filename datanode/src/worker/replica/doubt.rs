@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     ids::{Epoch, PartitionId, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Coordinator, Kind, Known, Outcome, OutcomeConf, OutcomeReq, Participant, WriteSetHeader},
 };
 

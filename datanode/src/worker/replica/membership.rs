@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_proto::{
     config::ClusterConfig,
     ids::{GroupId, PartitionId},
-    links::LinkId,
+    link::links::LinkId,
     message::Coordinator,
     placement::{Groups, PartitionMap},
     time::Time,

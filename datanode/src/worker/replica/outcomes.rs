@@ -7,7 +7,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, PartitionId, TransactionId},
     message::{KeptOutcome, Outcome, WriteSetHeader},
-    reply::REPLY_BYTES_MAX,
+    operation::reply::REPLY_BYTES_MAX,
     time::{Duration, Time},
 };
 

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, Epoch, NodeId, PartitionId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{Coordinator, DecideReq, Life, OutcomeReq, PrepareReq, ReplicaState},
     partition_set::PartitionSet,
     prefetch,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     ids::{Incarnation, TransactionId},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, Outcome, Status, StatusConf, StatusReq, put_control},
     time::{Duration, Time},
     wire::Malformed,

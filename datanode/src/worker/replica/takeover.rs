@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, PartitionId, TransactionId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd},
     partition_set::PartitionSet,
     topology::Phase,

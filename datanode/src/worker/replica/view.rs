@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_proto::{
     ids::{Endpoint, NodeId, ViewNumber, WorkerId},
-    links::{LinkEffect, LinkId},
+    link::links::{LinkEffect, LinkId},
     message::Life,
     placement::PartitionMap,
     view::{MemberState, View},

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 use twofold_proto::{
     ids::{PartitionId, TableId, TableSet, TransactionId, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     message::{Image, Participant, WriteSetHeader},
     prefetch,
     wire::{Malformed, Reader, Writer},
@@ -44,7 +44,7 @@ pub(in crate::worker) struct WriteSet {
     /// At the primary: the view whose replicas it waits for.
     pub(super) awaits: ViewNumber,
     pub(super) participants: SmallVec<[Participant; 2]>,
-    /// Its images, encoded, followed by the reply to the client (`twofold_proto::reply`) if this partition keeps it.
+    /// Its images, encoded, followed by the reply to the client (`twofold_proto::operation::reply`) if this partition keeps it.
     pub images: Vec<u8>,
     /// Bytes of that reply.
     pub reply_length: u16,

@@ -2,20 +2,23 @@
 
 use twofold_proto::{
     access::{Grant, Scope, transaction_number},
-    constraint::{Constraints, ForeignKey, ReferentialAction},
-    hidden::hidden_name,
+    catalog::{
+        constraint::{Constraints, ForeignKey, ReferentialAction},
+        hidden::hidden_name,
+        schema::Index,
+    },
     ids::{IndexId, TableSet},
-    index::EntryRange,
-    large::{Reference, parts_table},
     link::Link,
     message::{
         BLIND, LockOptions, Optimistic, PinReq, ROLLBACK, RangeReq, SERIALIZABLE, ScanReq, SealReq,
         SnapshotReq, StreamReply, StreamRequest, TransactionRef, UNDO, changes_program,
     },
-    metadata_lock::Binding,
+    operation::{metadata_lock::Binding, range_lock::LockedRange},
     random::Random,
-    range_lock::LockedRange,
-    schema::Index,
+    row::{
+        index::EntryRange,
+        large::{Reference, parts_table},
+    },
     time::Duration,
 };
 

@@ -1,10 +1,10 @@
 //! Fully replicated tables: two groups of one node each, of which one has a row and the other its copy.
 
 use twofold_proto::{
-    filter::Comparison,
+    catalog::schema::Index,
     ids::IndexId,
     message::{TransactionConf, UNDO},
-    schema::Index,
+    operation::filter::Comparison,
 };
 
 use super::{bounds::blob, *};

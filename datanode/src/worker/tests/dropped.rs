@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     message::{TABLE_LOCK_TIMESTAMP, TransactionRef, TransactionState},
-    range_lock::LockedRange,
+    operation::range_lock::LockedRange,
 };
 
 use super::*;

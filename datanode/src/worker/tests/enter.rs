@@ -1,8 +1,8 @@
 //! A unique index that comes to a table with rows.
 
 use twofold_proto::{
+    catalog::schema::{Index, IndexState},
     ids::{IndexId, PartitionId, TableId},
-    schema::{Index, IndexState},
 };
 
 use super::*;

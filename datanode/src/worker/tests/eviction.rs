@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twofold_proto::{eviction::EVICT_LRU, message::TransactionRef};
+use twofold_proto::{catalog::eviction::EVICT_LRU, message::TransactionRef};
 
 use super::*;
 

@@ -1,11 +1,11 @@
 //! What a worker tells people of itself.
 
 use twofold_proto::{
+    catalog::schema::Index,
     ids::IndexId,
-    index::EntryRange,
     message::{FragmentReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionStage},
     operation::BodyRef,
-    schema::Index,
+    row::index::EntryRange,
 };
 use twofold_storage::{
     store::{RangeStep, ScanLimit},

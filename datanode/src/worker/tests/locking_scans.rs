@@ -1,13 +1,15 @@
 //! Scan steps that report locked and uncommitted rows, and key locks that end early.
 
 use twofold_proto::{
+    catalog::schema::Index,
     ids::IndexId,
-    index::EntryRange,
-    locking_scan::{Candidate, Claim, Contended, LockingProgram},
     message::{RangeConf, RangeReq, UNDO},
-    metadata_lock::Binding,
-    range_lock::{LockedRange, Release},
-    schema::Index,
+    operation::{
+        locking_scan::{Candidate, Claim, Contended, LockingProgram},
+        metadata_lock::Binding,
+        range_lock::{LockedRange, Release},
+    },
+    row::index::EntryRange,
 };
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     message::{TABLE_LOCK_TIMESTAMP, TransactionRef, TransactionState},
-    metadata_lock::{Barred, Binding, Intent, MetadataRequest, NameCheck},
+    operation::metadata_lock::{Barred, Binding, Intent, MetadataRequest, NameCheck},
 };
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Snapshots across schema changes.
 
 use twofold_proto::{
+    catalog::hidden::hidden_name,
     format::ClusterVersion,
-    hidden::hidden_name,
     ids::TableSet,
     message::{PinReq, put_control},
 };

@@ -1,9 +1,9 @@
 //! Writes to a table with a unique index.
 
 use twofold_proto::{
+    catalog::schema::Index,
     error::Error,
     ids::{IndexId, PartitionId, TableId},
-    schema::Index,
 };
 
 use super::*;
@@ -147,7 +147,8 @@ fn who_has_written_entries_of_an_index_that_is_dropped_loses_nothing() {
 #[test]
 fn entries_of_an_index_that_is_being_dropped_are_not_read() {
     let mut cluster = Cluster::with_users();
-    let entries = Schema::new(twofold_proto::unique::entries_table(&schema().indexes[0]).unwrap()).unwrap();
+    let entries =
+        Schema::new(twofold_proto::catalog::unique::entries_table(&schema().indexes[0]).unwrap()).unwrap();
     let (entry, _) =
         encode_row(&entries, &[ValueRef::Binary(b"a".into()), ValueRef::Binary(b"b".into())]).unwrap();
     let lookup = Operation::new(OperationKind::Read, &entries, entry).unwrap();
@@ -160,7 +161,7 @@ fn entries_of_an_index_that_is_being_dropped_are_not_read() {
     assert_eq!(look_up(&mut cluster).0, Kind::OperationConf);
     let mut catalog = Catalog { version: 3, next_table: 6, ..catalog() };
     catalog.tables.push(schema().table().clone());
-    catalog.tables[2].indexes[0].state = twofold_proto::schema::IndexState::Withdrawn;
+    catalog.tables[2].indexes[0].state = twofold_proto::catalog::schema::IndexState::Withdrawn;
     (0..2).for_each(|node| cluster.tell(node, ToWorker::Catalog(Arc::new(catalog.clone()))));
     let (kind, body) = look_up(&mut cluster);
     assert_eq!(kind, Kind::OperationRef);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     ids::Incarnation,
     limits::WORKERS_MAX,
-    links::LinkId,
+    link::links::LinkId,
     message::control,
     time::{Duration, Time},
     wire::Malformed,

@@ -5,10 +5,9 @@ mod tables;
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_proto::{
-    catalog::{CatalogTable, Definitions},
+    catalog::{CatalogTable, Definitions, schema::Schema},
     error::{Error, ErrorCode},
     ids::{PartitionId, TableId},
-    schema::Schema,
 };
 
 use self::tables::LastChange;

@@ -10,9 +10,8 @@ use std::{
 };
 
 use twofold_proto::{
-    evaluate::CurrentRow,
     ids::{PartitionId, TableId, TransactionId},
-    operation::{OperationKind, OperationRef},
+    operation::{OperationKind, OperationRef, evaluate::CurrentRow},
 };
 use twofold_storage::{
     arena::StoredRow,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     ids::{NodeId, PartitionId},
     limits::SCAN_BATCH_BYTES,
-    links::LinkId,
+    link::links::LinkId,
     message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WaitReport, WorkerReport},
     operation::{LockMode, OperationKind},
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     ids::{Epoch, ViewNumber},
-    links::LinkId,
+    link::links::LinkId,
     view::MemberState,
 };
 

@@ -1,9 +1,8 @@
 //! Frees expired rows.
 
 use twofold_proto::{
-    change::Notes,
-    evaluate::CurrentRow,
     ids::{PartitionId, TableId, TransactionId},
+    operation::{change::Notes, evaluate::CurrentRow},
 };
 use twofold_redis::event::{Event, Note};
 use twofold_storage::{lock::LockKey, store::Expired};

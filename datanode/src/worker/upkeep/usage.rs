@@ -2,9 +2,9 @@
 
 use twofold_proto::{
     ids::PartitionId,
-    key::key_text,
     load::Load,
     message::{DataSize, Usage},
+    row::key::key_text,
     view::MemberState,
 };
 

@@ -9,17 +9,19 @@
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 use twofold_proto::{
-    change::{Notes, RowChange},
-    evaluate::{Action as Change, CurrentRow, evaluate_with},
     ids::{Epoch, Incarnation, TableSet, TransactionId},
     limits::LINK_BYTES_MAX,
-    links::LinkId,
+    link::links::LinkId,
     message::{
         Coordinator, Image, IndependentWrite, Kind, LockOptions, Outcome, Participant, WriteSetHeader,
     },
-    metadata_lock::Binding,
-    operation::OperationRef,
-    reply::LONG_RESULTS_BYTES_MAX,
+    operation::{
+        OperationRef,
+        change::{Notes, RowChange},
+        evaluate::{Action as Change, CurrentRow, evaluate_with},
+        metadata_lock::Binding,
+        reply::LONG_RESULTS_BYTES_MAX,
+    },
     wire::{Reader, Writer},
 };
 use twofold_redis::operation::is_command;

@@ -1,6 +1,6 @@
 //! Notes the committed row that a write replaces, for the binary log.
 
-use twofold_proto::{
+use twofold_proto::operation::{
     change::{BeforeImage, Notes},
     evaluate::CurrentRow,
 };

@@ -1,17 +1,18 @@
-//! The primary's share of [constraints](twofold_proto::constraint): it evaluates CHECK constraints on each new row, and reports the
+//! The primary's share of [constraints](twofold_proto::catalog::constraint): it evaluates CHECK constraints on each new row, and reports the
 //! changes of foreign and referenced keys to the coordinator.
 
 use twofold_expr::program::RowCheck;
 use twofold_proto::{
-    catalog::Purge,
-    constraint::{Check, CheckState, Relation},
+    catalog::{
+        Purge,
+        constraint::{Check, CheckState, Relation},
+        schema::Schema,
+        unique::EntryChange,
+    },
     error::{Error, ErrorCode},
     operation::{Assignment, Change, OperationRef},
-    row::RowRef,
-    schema::Schema,
+    row::{RowRef, value::ValueRef},
     time::ClusterTime,
-    unique::EntryChange,
-    value::ValueRef,
     wire::Malformed,
 };
 

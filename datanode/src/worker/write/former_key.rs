@@ -1,6 +1,9 @@
 //! Keeps the spelling of a collated key that a write changes or deletes, for the change stream.
 
-use twofold_proto::{change::key_note, evaluate::CurrentRow, row::RowRef};
+use twofold_proto::{
+    operation::{change::key_note, evaluate::CurrentRow},
+    row::RowRef,
+};
 
 use super::plan::WritePlan;
 
@@ -15,7 +18,7 @@ fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
     key_note(old).expect("stored rows are valid")
 }
 
-/// The [`key_values`](twofold_proto::change::Notes::key_values) for deleting a row, or for replacing it by a `new` body of some schema version.
+/// The [`key_values`](twofold_proto::operation::change::Notes::key_values) for deleting a row, or for replacing it by a `new` body of some schema version.
 #[inline]
 pub(in crate::worker) fn former_key(
     plan: &WritePlan,

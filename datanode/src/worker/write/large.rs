@@ -1,10 +1,9 @@
-//! The worker's share of [large values](twofold_proto::large): it deletes the parts of references that leave their rows.
+//! The worker's share of [large values](twofold_proto::row::large): it deletes the parts of references that leave their rows.
 
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    large::part_changes,
-    row::RowRef,
-    schema::Schema,
+    row::{RowRef, large::part_changes},
     time::ClusterTime,
 };
 

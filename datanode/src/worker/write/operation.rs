@@ -13,22 +13,21 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 use twofold_proto::{
-    change::{Notes, RowChange},
-    copies::copy_changes,
+    catalog::{copies::copy_changes, replication::Role, schema::Schema, unique::entry_changes},
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate_verbatim, evaluate_with},
     ids::PartitionId,
     limits::{LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::{Image, LockOptions},
-    metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef},
-    range_write::is_range_write,
-    replication::Role,
-    result::{Refusal, ResultCode},
+    operation::{
+        OperationKind, OperationRef,
+        change::{Notes, RowChange},
+        evaluate::{Action, CurrentRow, evaluate_verbatim, evaluate_with},
+        metadata_lock::{Binding, Intent},
+        range_write::is_range_write,
+        result::{Refusal, ResultCode},
+    },
     row::RowRef,
-    schema::Schema,
     time::ClusterTime,
-    unique::entry_changes,
     wire::Writer,
 };
 use twofold_redis::operation::is_command;

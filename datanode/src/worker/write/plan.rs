@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::{replication::Role, schema::Schema},
     error::Error,
-    evaluate::CurrentRow,
     format::ClusterVersion,
     ids::TableId,
-    large::parts_table,
     message::LockOptions,
-    metadata_lock::{Binding, Intent},
-    operation::OperationRef,
+    operation::{
+        OperationRef,
+        evaluate::CurrentRow,
+        metadata_lock::{Binding, Intent},
+    },
     placement::Groups,
-    replication::Role,
-    row::RowRef,
-    schema::Schema,
+    row::{RowRef, large::parts_table},
 };
 use twofold_redis::{layout, operation::is_command};
 
@@ -218,8 +218,8 @@ impl WritePlan {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{
-        catalog::{ColumnDef, Generated},
+    use twofold_proto::catalog::{
+        ColumnDef, Generated,
         schema::{Column, ColumnType, Table},
     };
 

@@ -2,12 +2,10 @@
 
 use twofold_expr::{domain, program::RowCheck};
 use twofold_proto::{
-    catalog::Coverage,
+    catalog::{Coverage, schema::Schema, stored_program::TriggerEvent},
     error::{Error, ErrorCode},
     operation::OperationRef,
     row::RowRef,
-    schema::Schema,
-    stored_program::TriggerEvent,
 };
 
 /// The rules of one table.

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    change::{Notes, RowChange},
+    catalog::{
+        replication::{Role, Stamp},
+        schema::Schema,
+    },
     error::Error,
-    evaluate::CurrentRow,
-    operation::OperationRef,
-    replication::{Role, Stamp},
-    result::ResultRef,
-    schema::Schema,
+    operation::{
+        OperationRef,
+        change::{Notes, RowChange},
+        evaluate::CurrentRow,
+        result::ResultRef,
+    },
     time::ClusterTime,
     wire::Reader,
 };

@@ -1,10 +1,12 @@
-//! Refuses the rows that would stop or falsify the [way back](twofold_proto::way_back) to MySQL.
+//! Refuses the rows that would stop or falsify the [way back](twofold_proto::catalog::way_back) to MySQL.
 
 use twofold_proto::{
+    catalog::{
+        schema::Schema,
+        way_back::{is_mysql_timestamp, refused_timestamp, timestamp_columns},
+    },
     error::Error,
     row::RowRef,
-    schema::Schema,
-    way_back::{is_mysql_timestamp, refused_timestamp, timestamp_columns},
 };
 
 use super::rules::Partitions;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_proto::{
     access::{Grant, Scope},
     error::Error,
-    links::Linked,
+    link::links::Linked,
     message::{Catalog, Life, StreamReply, StreamRequest, control},
 };
 

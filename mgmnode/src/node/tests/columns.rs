@@ -1,9 +1,9 @@
 //! When the columns that a table is given are there.
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType},
     ids::WorkerId,
     message::CatalogChange,
-    schema::{Column, ColumnType},
 };
 
 use super::{driver::Driver, life, running};

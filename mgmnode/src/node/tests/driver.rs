@@ -6,8 +6,10 @@ use twofold_proto::{
     config::ClusterConfig,
     format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
-    link::{FRAME_HEADER, FrameHeader, HelloReply, Messages, Received},
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::{
+        FRAME_HEADER, FrameHeader, HelloReply, Messages, Received,
+        links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    },
     machine::Machine,
     message::{
         Catalog, CatalogConf, CatalogReq, Kind, Life, RegisterConf, ReportOrd, Restorable, StopOrd, control,
@@ -186,7 +188,7 @@ pub struct Driver {
     pub replies: Vec<AdminReply>,
     pub writes_done: usize,
     /// What the files of management nodes that start say about SQL.
-    pub file_sql: twofold_proto::sql_profile::SqlSettings,
+    pub file_sql: twofold_proto::catalog::sql_profile::SqlSettings,
 }
 
 impl Driver {

@@ -1,10 +1,10 @@
 //! When the build of an index is over.
 
 use twofold_proto::{
+    catalog::schema::{Index, IndexState},
     error::{Error, ErrorCode},
     ids::{ViewNumber, WorkerId},
     message::CatalogChange,
-    schema::{Index, IndexState},
 };
 
 use super::{driver::Driver, life, running};

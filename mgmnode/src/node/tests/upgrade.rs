@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 
 use raft::eraftpb::{Entry, HardState};
-use twofold_proto::sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings};
-use twofold_proto::{Durability, collation::Collation, format::ClusterVersion};
+use twofold_proto::{
+    Durability,
+    catalog::sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
+    format::ClusterVersion,
+    row::collation::Collation,
+};
 
 use super::*;
 use crate::{log::encode, register::Proposal};
@@ -362,7 +366,7 @@ fn a_migration_survives_a_kill_at_any_point() {
 
 #[test]
 fn a_table_with_a_reserved_name_prevents_the_migration() {
-    let name = twofold_proto::hidden::hidden_name(1, 1);
+    let name = twofold_proto::catalog::hidden::hidden_name(1, 1);
     let (mut driver, _) = unmigrated(&name, ClusterVersion(7));
     driver.run(500);
     assert!(format!("{:?}", try_migrate(&mut driver, ALL_NODES)).contains(&name));

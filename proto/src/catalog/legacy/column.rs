@@ -5,9 +5,8 @@ use super::{
     when,
 };
 use crate::{
-    catalog::{ColumnDef, DeclaredType, Generated},
-    collation::Collation,
-    schema::Column,
+    catalog::{ColumnDef, DeclaredType, Generated, schema::Column},
+    row::collation::Collation,
 };
 
 const AUTO_INCREMENT: &str = " auto_increment";

@@ -1,6 +1,6 @@
 //! The SQL comment of a table, by which users also set some of its properties.
 
-use crate::eviction::EVICT_LRU;
+use crate::catalog::eviction::EVICT_LRU;
 
 /// The text after COMMENT, and the properties that it sets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

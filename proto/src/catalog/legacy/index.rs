@@ -2,8 +2,10 @@
 
 use super::{annotations::Annotations, when};
 use crate::{
-    catalog::{ColumnDef, IndexDef, IndexMethod, IndexRole, PRIMARY, PartOptions},
-    schema::{Index, Table},
+    catalog::{
+        ColumnDef, IndexDef, IndexMethod, IndexRole, PRIMARY, PartOptions,
+        schema::{Index, Table},
+    },
     search::Method,
 };
 

@@ -1,4 +1,4 @@
-//! The codec between the typed definitions and [`Table`](crate::schema::Table), their stored form, which keeps many facts in strings.
+//! The codec between the typed definitions and [`Table`](crate::catalog::schema::Table), their stored form, which keeps many facts in strings.
 //! No other module knows these encodings:
 //!
 //! ```text

@@ -1,7 +1,7 @@
 //! The purposes of tables, which their names tell.
 
-use crate::{
-    catalog::{Purpose, TableDef},
+use crate::catalog::{
+    Purpose, TableDef,
     hidden::{self, hidden_name},
     mysql_replication::UNLOGGED_NUMBERS,
     replication::COUNTERS_TABLE,

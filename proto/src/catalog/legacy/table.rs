@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{TableComment, annotations::Annotations, column::take, when};
 use crate::{
-    catalog::{ColumnDef, Coverage, DefaultCollation, IndexDef, Purge, Purpose, TableDef},
-    disk_table::Storage,
-    dropped_columns::DroppedColumn,
-    schema::Table,
+    catalog::{
+        ColumnDef, Coverage, DefaultCollation, IndexDef, Purge, Purpose, TableDef, disk_table::Storage,
+        schema::Table,
+    },
+    row::dropped_columns::DroppedColumn,
     search::{Method, centroids::Centroids},
 };
 

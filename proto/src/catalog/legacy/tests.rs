@@ -3,12 +3,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use crate::{
-    catalog::*,
-    collation::Collation,
-    disk_table::Storage,
-    dropped_columns::DroppedColumn,
-    eviction::EVICT_LRU,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        disk_table::Storage,
+        eviction::EVICT_LRU,
+        schema::{Column, ColumnType, Index, Schema, Table},
+        *,
+    },
+    row::{collation::Collation, dropped_columns::DroppedColumn},
     search::{Method, centroids::Centroids, vector::Metric},
 };
 

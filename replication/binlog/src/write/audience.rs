@@ -6,8 +6,7 @@
 use std::borrow::Cow;
 
 use twofold_proto::{
-    mysql_replication::BinaryLog,
-    way_back::WayBacks,
+    catalog::{mysql_replication::BinaryLog, way_back::WayBacks},
     wire::{Malformed, Reader},
 };
 
@@ -144,8 +143,8 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        catalog::way_back::{Databases, WayBack},
         ids::TableId,
-        way_back::{Databases, WayBack},
     };
 
     use super::*;

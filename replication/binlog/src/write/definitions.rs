@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    catalog::CatalogTable,
-    constraint::split_name,
+    catalog::{
+        CatalogTable,
+        constraint::split_name,
+        way_back::{WayBack, WayBacks},
+    },
     ids::TableId,
     message::Catalog,
-    way_back::{WayBack, WayBacks},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 

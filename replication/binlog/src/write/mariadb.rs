@@ -4,7 +4,10 @@
 use std::ops::Range;
 
 use twofold_expr::{declared::Declared, types::SqlType};
-use twofold_proto::{catalog::TableDef, collation::Repertoire, constraint::CheckState};
+use twofold_proto::{
+    catalog::{TableDef, constraint::CheckState},
+    row::collation::Repertoire,
+};
 use twofold_sql_accounts::name::quoted;
 use twofold_sql_bind::table_text::{ColumnText, Constraint, ConstraintText, TableText};
 

@@ -10,7 +10,7 @@ mod request;
 mod rows;
 mod words;
 
-use twofold_proto::mysql_replication::BinaryLog;
+use twofold_proto::catalog::mysql_replication::BinaryLog;
 
 pub use self::mariadb::mariadb_text;
 pub use self::{

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use twofold_proto::{message::Catalog, sql_view::SqlView, stored_program::StoredProgram};
+use twofold_proto::{
+    catalog::{sql_view::SqlView, stored_program::StoredProgram},
+    message::Catalog,
+};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
     event,

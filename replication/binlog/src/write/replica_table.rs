@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use twofold_expr::{collation, types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::{CatalogTable, ColumnDef, DeclaredType, DefaultCollation},
-    collation::Repertoire,
-    constraint::Constraints,
+    catalog::{CatalogTable, ColumnDef, DeclaredType, DefaultCollation, constraint::Constraints},
+    row::{collation::Repertoire, value::Value},
     search::Method,
-    value::Value,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::table_text::{ColumnText, Constraint, ConstraintText, KeyText, TableText};

@@ -3,7 +3,10 @@
 use twofold_expr::{
     charset::Charset, expression::json::normal_column, temporal, types::SqlType, value::Datum,
 };
-use twofold_proto::{catalog::TableDef, value::ValueRef, way_back::is_mysql_timestamp};
+use twofold_proto::{
+    catalog::{TableDef, way_back::is_mysql_timestamp},
+    row::value::ValueRef,
+};
 
 use crate::{
     bytes::Write,

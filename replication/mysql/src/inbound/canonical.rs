@@ -14,7 +14,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
+use twofold_proto::catalog::{TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql_accounts::{account::Identity, name::TableName};
 use twofold_sql_bind::{
     Binder, Define, ProgramDefinition, Views, constraint,

@@ -200,8 +200,10 @@ async fn check_target(
     let tables =
         catalog.tables.iter().map(|table| &table.name).chain(catalog.views.iter().map(|view| &view.name));
     let of_programs = catalog.programs.iter().map(|program| &*program.database);
-    let used: std::collections::BTreeSet<&str> =
-        tables.map(|name| twofold_proto::constraint::split_name(name).0).chain(of_programs).collect();
+    let used: std::collections::BTreeSet<&str> = tables
+        .map(|name| twofold_proto::catalog::constraint::split_name(name).0)
+        .chain(of_programs)
+        .collect();
     for name in subject.databases {
         match links.iter().find(|(_, state)| state.origin.databases.contains(name)) {
             Some((owner, state)) if state.position.is_none() && link.is_none_or(|link| link == owner) => {}

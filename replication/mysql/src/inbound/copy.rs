@@ -17,7 +17,7 @@ use twofold_binlog::{
     table::{Table, qualified},
 };
 use twofold_expr::types::SqlType;
-use twofold_proto::{ids::PartitionId, schema::Schema};
+use twofold_proto::{catalog::schema::Schema, ids::PartitionId};
 use twofold_sql_accounts::name::{TableName, quoted};
 
 use super::{

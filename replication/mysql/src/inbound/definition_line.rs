@@ -3,12 +3,13 @@
 use twofold_binlog::write::mariadb_text;
 use twofold_expr::collation;
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, IndexMethod, TableDef},
-    collation::Collation,
-    constraint::{Constraints, ReferentialAction},
+    catalog::{
+        ColumnDef, DeclaredType, IndexMethod, TableDef,
+        constraint::{Constraints, ReferentialAction},
+        way_back::ZERO_TIMESTAMP,
+    },
+    row::{collation::Collation, value::Value},
     search::{Method, words::Parser},
-    value::Value,
-    way_back::ZERO_TIMESTAMP,
 };
 use twofold_sql_bind::table_text::{
     ColumnText, Constraint, ConstraintText, KeyText, TableText, check_clause,

@@ -2,7 +2,10 @@
 
 use twofold_binlog::{modes, read::Scope, table::literal};
 use twofold_expr::time_zone::{self, TimeZone};
-use twofold_proto::{catalog::Purpose, constraint::split_name, format::ClusterVersion};
+use twofold_proto::{
+    catalog::{Purpose, constraint::split_name},
+    format::ClusterVersion,
+};
 
 use super::{
     Console, Session,

@@ -13,11 +13,13 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
+    catalog::{
+        mysql_replication::set_targets,
+        schema::{Column, ColumnType, Index, Table},
+    },
     error::ErrorCode,
-    mysql_replication::set_targets,
     operation::{Change, OperationKind},
-    schema::{Column, ColumnType, Index, Table},
-    value::Value,
+    row::value::Value,
 };
 use twofold_stream::{
     host,

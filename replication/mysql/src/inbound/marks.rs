@@ -8,9 +8,9 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Schema, Table},
     operation::{Operation, OperationKind},
-    schema::{Column, ColumnType, Index, Schema, Table},
-    value::Value,
+    row::value::Value,
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_stream::{host, replication::link::NAME_MAX, rows};

@@ -12,7 +12,7 @@ use twofold_binlog::{
     table::literal,
 };
 use twofold_cluster_client::tables::Tables;
-use twofold_proto::stored_program::{ProgramKey, ProgramKind};
+use twofold_proto::catalog::stored_program::{ProgramKey, ProgramKind};
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::information::{programs, views};
 

@@ -4,7 +4,10 @@ use twofold_binlog::table::{Column, Table, put_bytes, put_float, put_text};
 use twofold_client_driver::handle::Handle;
 use twofold_expr::{charset::Charset, types::SqlType};
 use twofold_proto::{
-    ids::PartitionId, key::hash_distribution_key, limits::PARTITIONS, schema::Schema, value::ValueRef,
+    catalog::schema::Schema,
+    ids::PartitionId,
+    limits::PARTITIONS,
+    row::{key::hash_distribution_key, value::ValueRef},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 
@@ -127,9 +130,8 @@ impl<'a> Partitioner<'a> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::{ColumnDef, TableDef},
-        key::{distribution_hash, encode_key},
-        schema::ColumnType,
+        catalog::{ColumnDef, TableDef, schema::ColumnType},
+        row::key::{distribution_hash, encode_key},
     };
 
     use super::*;

@@ -12,10 +12,12 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{
+        TableDef,
+        mysql_replication::{BinaryLog, LogPoint, LogStatus},
+        way_back::{self, Databases, WayBacks},
+    },
     ids::Epoch,
-    mysql_replication::{BinaryLog, LogPoint, LogStatus},
-    way_back::{self, Databases, WayBacks},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_stream::host;

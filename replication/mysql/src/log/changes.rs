@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fs::File, io, os::unix::fs::FileExt, path::PathBuf};
 
 use twofold_proto::{
-    change::{BeforeImage, RowChange, row_changes},
     ids::TableId,
+    operation::change::{BeforeImage, RowChange, row_changes},
     wire::Malformed,
 };
 
@@ -148,7 +148,7 @@ pub(super) fn net(changes: &[u8]) -> std::result::Result<Vec<Net<'_>>, Malformed
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::{change::Notes, message::Image, time::ClusterTime};
+    use twofold_proto::{message::Image, operation::change::Notes, time::ClusterTime};
 
     use super::*;
 

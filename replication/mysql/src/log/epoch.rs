@@ -9,14 +9,18 @@ use twofold_binlog::write::{Audience, RowsKind, TableEncoder, partitions::is_par
 use twofold_client_driver::handle::Handle;
 use twofold_expr::time_zone::TimeZone;
 use twofold_proto::{
-    catalog::CatalogTable,
-    constraint::split_name,
+    catalog::{
+        CatalogTable,
+        constraint::split_name,
+        schema::{ColumnType, Schema},
+        way_back::WayBack,
+    },
     ids::{Epoch, TableId},
-    large::{Reference, parts_table},
-    row::RowRef,
-    schema::{ColumnType, Schema},
-    value::{Value, ValueRef},
-    way_back::WayBack,
+    row::{
+        RowRef,
+        large::{Reference, parts_table},
+        value::{Value, ValueRef},
+    },
 };
 use twofold_sql_bind::WriterZones;
 use twofold_stream::{feed, rows};

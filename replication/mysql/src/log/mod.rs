@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 use twofold_binlog::write::file_name;
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, LogPoint, LogStatus, is_logged},
-    operation::Operation,
+    catalog::{
+        mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE, LogPoint, LogStatus, is_logged},
+        way_back::{WAY_BACK_TABLE, WayBacks},
+    },
+    operation::{Operation, range_lock::LockedRange},
     placement::KeyHash,
-    range_lock::LockedRange,
-    way_back::{WAY_BACK_TABLE, WayBacks},
 };
 use twofold_stream::{Position, feed, host, rows};
 

@@ -4,14 +4,15 @@ use serde::{Deserialize, Serialize};
 use twofold_binlog::write::{Events, FIRST_OFFSET};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    disk_table::Storage,
+    catalog::{
+        disk_table::Storage,
+        mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE},
+        schema::{Column, ColumnType, Schema, Table},
+    },
     error::ErrorCode,
-    filter::Comparison,
     ids::Epoch,
-    mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE},
-    operation::{Change, Operation, OperationKind},
-    schema::{Column, ColumnType, Schema, Table},
-    value::{Value, ValueRef},
+    operation::{Change, Operation, OperationKind, filter::Comparison},
+    row::value::{Value, ValueRef},
 };
 use twofold_stream::{Position, host, rows};
 

@@ -9,9 +9,9 @@ use std::{convert::Infallible, path::PathBuf};
 use futures_util::future::LocalBoxFuture;
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    change::{BeforeImage, row_changes},
     error::ErrorCode,
     ids::Epoch,
+    operation::change::{BeforeImage, row_changes},
 };
 use twofold_stream::{Event, Feed, Position, Start, feed};
 

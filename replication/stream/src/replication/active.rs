@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use twofold_cluster_client::request::{End, Operations, Results};
 use twofold_proto::{
-    change::{RowChange, row_changes},
+    catalog::{replication::Stamp, schema::Schema},
     error::{Error, ErrorCode},
     ids::TableId,
     message::{Catalog, Image},
-    operation::{Columns, LockMode, Operation, OperationKind},
-    replication::Stamp,
-    schema::Schema,
+    operation::{
+        Columns, LockMode, Operation, OperationKind,
+        change::{RowChange, row_changes},
+    },
 };
 
 use super::{

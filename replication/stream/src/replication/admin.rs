@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use twofold_proto::{
+    catalog::{
+        replication::{ActiveTable, SITES_MAX, STANDBY_OWNER},
+        schema::Table,
+        sql_profile::SqlSettings,
+    },
     error::{Error, ErrorCode},
     ids::TableId,
     message::Catalog,
-    operation::Operation,
+    operation::{Operation, range_lock::LockedRange},
     placement::KeyHash,
-    range_lock::LockedRange,
-    replication::{ActiveTable, SITES_MAX, STANDBY_OWNER},
-    schema::Table,
-    sql_profile::SqlSettings,
 };
 
 use super::{
@@ -24,7 +25,7 @@ use crate::{
     mirror, rows,
 };
 
-/// The usual [`Replication::grace_ms`](twofold_proto::replication::Replication::grace_ms).
+/// The usual [`Replication::grace_ms`](twofold_proto::catalog::replication::Replication::grace_ms).
 pub const GRACE: Duration = Duration::from_secs(3600);
 
 /// Checks the name of a new link.

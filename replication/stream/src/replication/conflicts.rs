@@ -1,14 +1,15 @@
 //! The record of the conflicts that a site has resolved.
 
 use twofold_proto::{
+    catalog::{
+        replication::Stamp,
+        schema::{Column, ColumnType, Index, Schema, Table},
+    },
     error::Error,
     operation::Operation,
     placement::KeyHash,
-    replication::Stamp,
-    row::RowRef,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    row::{RowRef, value::Value},
     time::ClusterTime,
-    value::Value,
 };
 
 use super::merge::Content;

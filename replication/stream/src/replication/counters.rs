@@ -2,13 +2,14 @@
 //! among those that this site generates.
 
 use twofold_proto::{
-    change::RowChange,
+    catalog::{
+        replication::COUNTERS_TABLE,
+        schema::{Column, ColumnType, Schema, Table},
+    },
     error::{Error, ErrorCode},
-    filter::Comparison,
     ids::Epoch,
-    replication::COUNTERS_TABLE,
-    schema::{Column, ColumnType, Schema, Table},
-    value::Value,
+    operation::{change::RowChange, filter::Comparison},
+    row::value::Value,
 };
 
 use super::merge::Pair;

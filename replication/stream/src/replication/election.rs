@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     error::{Error, ErrorCode},
-    filter::Comparison,
     ids::NodeId,
-    schema::{Column, ColumnType, Index, Table},
+    operation::filter::Comparison,
+    row::value::Value,
     time::ClusterTime,
-    value::Value,
 };
 
 use super::link::NAME_MAX;

@@ -1,12 +1,11 @@
 //! The table of a cluster's incoming links. An applier updates its link's row in every transaction.
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Schema, Table},
     error::{Error, ErrorCode},
-    filter::Comparison,
-    operation::{Change, Operation, OperationKind},
-    schema::{Column, ColumnType, Index, Schema, Table},
+    operation::{Change, Operation, OperationKind, filter::Comparison},
+    row::value::{Value, ValueRef},
     time::ClusterTime,
-    value::{Value, ValueRef},
 };
 
 use super::refusal;

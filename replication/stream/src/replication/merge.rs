@@ -1,13 +1,15 @@
 //! The rules by which active-active sites converge.
 
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, TableDef},
-    change::{Notes, RowChange, row_changes},
+    catalog::{
+        ColumnDef, DeclaredType, TableDef,
+        replication::{Stamp, stamps_table},
+        schema::{ColumnType, Schema, Table},
+    },
     error::Error,
     message::Catalog,
-    replication::{Stamp, stamps_table},
+    operation::change::{Notes, RowChange, row_changes},
     row::{RowRef, encode_body_with},
-    schema::{ColumnType, Schema, Table},
     time::ClusterTime,
 };
 
@@ -143,7 +145,8 @@ fn accepts_sql_type(local: &DeclaredType, source: &DeclaredType) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::schema::Column;
+
+    use twofold_proto::catalog::schema::Column;
 
     use super::*;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::tables::SOURCES_TABLE;
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     error::{Error, ErrorCode},
     operation::OperationKind,
-    schema::{Column, ColumnType, Index, Table},
-    value::Value,
+    row::value::Value,
 };
 
 use super::link::{NAME_MAX, commit_durably};

@@ -2,12 +2,14 @@
 
 use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{
+        TableDef,
+        replication::{STANDBY_OWNER, Standby},
+        schema::{Index, IndexState},
+    },
     error::Error,
     ids::Epoch,
     message::Catalog,
-    replication::{STANDBY_OWNER, Standby},
-    schema::{Index, IndexState},
 };
 
 use super::link::{Link, Progress, superseded};

@@ -3,15 +3,19 @@
 use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_proto::{
     Durability,
+    catalog::{
+        replication::{stamp_columns, stamps_table},
+        schema::Schema,
+    },
     error::Error,
-    filter::{Comparison, FilterBuilder},
     ids::PartitionId,
-    operation::{BodyRef, Operation, OperationKind, Projection},
-    replication::{stamp_columns, stamps_table},
-    result::ResultCode,
-    schema::Schema,
+    operation::{
+        BodyRef, Operation, OperationKind, Projection,
+        filter::{Comparison, FilterBuilder},
+        result::ResultCode,
+    },
+    row::value::Value,
     time::ClusterTime,
-    value::Value,
 };
 
 use super::link::{self, Link};

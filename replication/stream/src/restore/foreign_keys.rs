@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
-    catalog::TableDef,
-    change::row_changes,
-    constraint::{ForeignKey, ParentKey, Relation},
+    catalog::{
+        TableDef,
+        constraint::{ForeignKey, ParentKey, Relation},
+        schema::{Schema, Table},
+        unique::{encode_entry_key, entries_table},
+    },
     error::{Error, ErrorCode},
     ids::Epoch,
-    key::{encode_key, key_text},
     message::Catalog,
-    operation::{Operation, OperationKind},
+    operation::{Operation, OperationKind, change::row_changes, range_lock::LockedRange},
     placement::KeyHash,
-    range_lock::LockedRange,
-    schema::{Schema, Table},
-    unique::{encode_entry_key, entries_table},
-    value::ValueRef,
+    row::{
+        key::{encode_key, key_text},
+        value::ValueRef,
+    },
 };
 
 use super::{Choice, Objects};

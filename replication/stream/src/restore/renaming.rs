@@ -3,12 +3,9 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::Purpose,
-    constraint::split_name,
+    catalog::{Purpose, constraint::split_name, sql_view::SqlView, stored_program::StoredProgram},
     error::{Error, ErrorCode},
     message::Catalog,
-    sql_view::SqlView,
-    stored_program::StoredProgram,
 };
 
 use super::{Choice, Objects};

@@ -3,15 +3,17 @@
 use std::{ops::Range, sync::Arc};
 
 use twofold_proto::{
-    change::{RowChange, row_changes},
+    catalog::schema::ColumnType,
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
-    large::{IN_PARTS, Reference},
     message::Image,
-    row::RowRef,
-    schema::ColumnType,
+    operation::change::{RowChange, row_changes},
+    row::{
+        RowRef,
+        large::{IN_PARTS, Reference},
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::{Malformed, Reader},
 };
 

@@ -3,14 +3,16 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
-    constraint::Constraints,
+    catalog::{
+        ColumnDef, TableDef,
+        constraint::Constraints,
+        schema::{Column, Schema, Table},
+        sql_view::SqlView,
+        stored_program::{ProgramKind, StoredProgram},
+    },
     error::Error,
     ids::{Epoch, IndexId, TableId},
     message::Catalog,
-    schema::{Column, Schema, Table},
-    sql_view::SqlView,
-    stored_program::{ProgramKind, StoredProgram},
     time::ClusterTime,
 };
 

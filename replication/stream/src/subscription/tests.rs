@@ -1,7 +1,9 @@
 use twofold_proto::{
-    hidden::hidden_name,
+    catalog::{
+        hidden::hidden_name,
+        schema::{Column, ColumnType, Index, IndexState, Table},
+    },
     ids::TableId,
-    schema::{Column, ColumnType, Index, IndexState, Table},
 };
 
 use super::*;

@@ -6,13 +6,16 @@ use crate::{account::Grants, name::quoted};
 /// A column that privileges can be granted on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ColumnObject {
+    /// The database of the table.
     pub database: String,
+    /// The table.
     pub table: String,
     /// In lower case.
     pub column: String,
 }
 
 impl ColumnObject {
+    /// The column with these names.
     pub fn new(database: &str, table: &str, column: &str) -> ColumnObject {
         ColumnObject { database: database.to_owned(), table: table.to_owned(), column: column.to_lowercase() }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_expr::expression::pattern::matches_pattern;
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{Level, Object, Privilege, Privileges};
 use crate::{

@@ -1,7 +1,7 @@
 //! Transactions, variables, and what is told about the server.
 
 use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType, value::Datum};
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_syntax::ast::{self, Completion, Isolation};
 
 use crate::{

@@ -9,8 +9,8 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    collation::Collation,
-    stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
+    catalog::stored_program::{ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
+    row::collation::Collation,
 };
 use twofold_sql_accounts::privilege::Privilege;
 use twofold_sql_syntax::{

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType};
-use twofold_proto::{catalog::TableDef, schema::Table, stored_program::ProgramKind};
+use twofold_proto::catalog::{TableDef, schema::Table, stored_program::ProgramKind};
 use twofold_sql_accounts::{name::TableName, privilege::Privileges};
 use twofold_sql_syntax::{
     ast,

@@ -13,8 +13,9 @@ use twofold_expr::{
     expression::Level,
 };
 use twofold_proto::{
-    Durability, catalog::TableDef, collation::Collation, constraint::Constraints, disk_table::Storage,
-    schema::Schema,
+    Durability,
+    catalog::{TableDef, constraint::Constraints, disk_table::Storage, schema::Schema},
+    row::collation::Collation,
 };
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::{

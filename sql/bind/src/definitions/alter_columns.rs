@@ -9,10 +9,8 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
-    collation::Collation,
-    schema::ColumnType,
-    value::Value,
+    catalog::{ColumnDef, TableDef, schema::ColumnType},
+    row::{collation::Collation, value::Value},
 };
 use twofold_sql_accounts::name::check_name;
 use twofold_sql_syntax::{

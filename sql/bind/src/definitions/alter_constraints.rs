@@ -1,8 +1,8 @@
 //! Applies the constraint clauses of ALTER TABLE, and makes the remaining constraints follow the table's columns and indexes.
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{
-    catalog::TableDef,
+use twofold_proto::catalog::{
+    TableDef,
     constraint::{CheckState, Constraints, ForeignKey, Relation, Revision, rename_columns},
     schema::Schema,
 };

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{
-    catalog::{IndexDef, IndexRole, PartOptions, TableDef},
-    schema::Index,
-};
+use twofold_proto::catalog::{IndexDef, IndexRole, PartOptions, TableDef, schema::Index};
 use twofold_sql_syntax::alter::Clause;
 
 use super::{

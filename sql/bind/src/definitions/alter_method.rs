@@ -5,10 +5,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::{ColumnDef, GeometryType, IndexDef, TableDef},
-    schema::Index,
-};
+use twofold_proto::catalog::{ColumnDef, GeometryType, IndexDef, TableDef, schema::Index};
 use twofold_sql_syntax::alter::{Algorithm, Lock};
 
 use super::alter_columns::is_derived;
@@ -17,7 +14,7 @@ use crate::TableAlteration;
 /// How a table is altered.
 #[derive(Clone, PartialEq, Debug)]
 pub enum AlterMethod {
-    /// The catalog gets this definition, as a [`Redefinition`](twofold_proto::redefine::Redefinition).
+    /// The catalog gets this definition, as a [`Redefinition`](twofold_proto::catalog::redefine::Redefinition).
     InPlace(Box<TableDef>),
     /// The rows are copied to a new table.
     Rebuild {
@@ -175,6 +172,7 @@ impl TableAlteration {
         TableAlteration { forces_rebuild: true, ..self.clone() }
     }
 
+    /// Whether it adds a constraint that existing rows must satisfy.
     pub fn adds_constraints(&self) -> bool {
         !self.declarations.is_empty()
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use twofold_expr::error::SqlError;
-use twofold_proto::{
-    catalog::TableDef,
+use twofold_proto::catalog::{
+    TableDef,
     schema::{Schema, Table},
 };
 use twofold_sql_accounts::name::TableName;

@@ -5,9 +5,8 @@ use twofold_expr::{
     error::{SqlError, codes},
 };
 use twofold_proto::{
-    catalog::{ColumnDef, DefaultCollation, TableDef},
-    collation::Collation,
-    schema::ColumnType,
+    catalog::{ColumnDef, DefaultCollation, TableDef, schema::ColumnType},
+    row::collation::Collation,
 };
 
 /// The character set and the collation of byte strings.

@@ -12,7 +12,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, TableDef},
-    value::Value,
+    row::value::Value,
 };
 
 use super::alter_columns::is_derived;

@@ -14,8 +14,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{ColumnDef, DeclaredType, Generated},
-    collation::Collation,
-    value::Value,
+    row::{collation::Collation, value::Value},
 };
 use twofold_sql_accounts::name::check_name;
 use twofold_sql_syntax::{

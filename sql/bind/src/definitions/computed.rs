@@ -14,7 +14,7 @@ use twofold_expr::{
     time_zone::TimeZone,
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, schema::Schema, stored_program::TriggerEvent};
+use twofold_proto::catalog::{TableDef, schema::Schema, stored_program::TriggerEvent};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::{Scanner, ast, parse_expression};
 

@@ -12,8 +12,8 @@ use twofold_expr::{
     program::RowCheck,
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, TableDef},
+use twofold_proto::catalog::{
+    ColumnDef, IndexDef, TableDef,
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Relation, rename_columns},
     schema::{Index, Schema},
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_expr::{declared::Computed, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
-use twofold_proto::{catalog::ColumnDef, schema::Schema};
+use twofold_proto::catalog::{ColumnDef, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 
 use super::alter_method::geometry;
@@ -41,8 +41,10 @@ impl Binder<'_> {
     /// Binds the conversion of rows. `copied` pairs new columns with old ones.
     pub fn row_conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
         let name = TableName::from_catalog(&old.name);
-        let renamed =
-            Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });
+        let renamed = Schema::new(twofold_proto::catalog::schema::Table {
+            name: old.name.clone(),
+            ..new.table().clone()
+        });
         let new = renamed.map_or_else(|_| new.clone(), Arc::new);
         let [old, mut new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
         // The definition has been checked. If an expression is missing nevertheless, the first row fails.

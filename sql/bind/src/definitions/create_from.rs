@@ -8,10 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, IndexDef, IndexRole, TableDef},
-    schema::Index,
-};
+use twofold_proto::catalog::{ColumnDef, DeclaredType, IndexDef, IndexRole, TableDef, schema::Index};
 use twofold_sql_accounts::{
     name::{NAME_MAX, TableName},
     privilege::{Privilege, Privileges},
@@ -30,7 +27,7 @@ use crate::{
     tree::Select,
 };
 
-/// A table that is created under a [hidden name](twofold_proto::hidden).
+/// A table that is created under a [hidden name](twofold_proto::catalog::hidden).
 #[derive(Clone, PartialEq, Debug)]
 pub struct HiddenCreation {
     /// Its name in the statement.

@@ -10,17 +10,19 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{ColumnDef, TableComment, TableDef},
-    collation::Collation,
-    disk_table::Storage,
-    eviction::EVICT_LRU,
+    catalog::{
+        ColumnDef, TableComment, TableDef,
+        disk_table::Storage,
+        eviction::EVICT_LRU,
+        redefine::{Redefinition, ViewRename},
+        schema::Table,
+        sql_view::SqlView,
+    },
     ids::TableId,
-    redefine::{Redefinition, ViewRename},
-    schema::Table,
-    sql_view::SqlView,
+    row::collation::Collation,
 };
 use twofold_sql_accounts::{
-    name::{NAME_MAX, OWN_DATABASE, TableName, check_name},
+    name::{OWN_DATABASE, TableName, check_name},
     privilege::{Privilege, Privileges},
 };
 use twofold_sql_syntax::{ast, expiry::Expiry, logical_partitions::PartitionChange, partition::Partitioning};

@@ -10,11 +10,12 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
-    collation::Collation,
-    schema::{Column, ColumnType, Schema},
+    catalog::{
+        ColumnDef, TableDef,
+        schema::{Column, ColumnType, Schema},
+    },
+    row::{collation::Collation, value::Value},
     search::Method,
-    value::Value,
 };
 
 use super::charset::{BINARY, default_collation, is_binary_table};

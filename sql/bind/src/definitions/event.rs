@@ -9,7 +9,7 @@ use twofold_expr::{
     temporal,
     value::Datum,
 };
-use twofold_proto::stored_program::{ProgramKey, ProgramKind, StoredProgram};
+use twofold_proto::catalog::stored_program::{ProgramKey, ProgramKind, StoredProgram};
 use twofold_sql_accounts::{account::Who, name::check_name, privilege::Privilege};
 use twofold_sql_syntax::{
     event::{EventDefinition, When},

@@ -15,9 +15,8 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, Generated},
-    collation::Collation,
-    schema::Schema,
+    catalog::{ColumnDef, Generated, schema::Schema},
+    row::collation::Collation,
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::{ast, parse_expression};

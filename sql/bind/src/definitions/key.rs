@@ -6,10 +6,8 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, IndexMethod, PartOptions, TableDef},
-    global_index,
+    catalog::{ColumnDef, IndexDef, IndexMethod, PartOptions, TableDef, global_index, schema::Index},
     limits::KEY_BYTES_MAX,
-    schema::Index,
     search::Method,
 };
 use twofold_sql_accounts::name::check_name;

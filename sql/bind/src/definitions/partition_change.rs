@@ -7,10 +7,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     value::Datum,
 };
-use twofold_proto::{
-    catalog::{Purge, TableDef},
-    schema::Schema,
-};
+use twofold_proto::catalog::{Purge, TableDef, schema::Schema};
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::{
     ast,
@@ -35,6 +32,7 @@ pub enum PartitionWork {
     Check(String),
     /// These rows are deleted.
     Delete(Purge),
+    /// Deletes all rows.
     DeleteAll,
     /// The rows that satisfy this condition change places with all rows of another table.
     Exchange(String, TableName),

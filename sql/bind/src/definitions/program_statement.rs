@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use twofold_expr::error::{SqlError, codes as common};
-use twofold_proto::{
-    catalog::Purpose,
+use twofold_proto::catalog::{
+    Purpose,
     schema::Schema,
     stored_program::{Activation, PROGRAM_BYTES_MAX, ProgramKey, ProgramKind, StoredProgram},
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{
+use twofold_proto::catalog::{
     redefine::{Redefinition, ViewRename},
     sql_view::SqlView,
 };

@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, schema::Schema};
+use twofold_proto::catalog::{TableDef, schema::Schema};
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::{
     expiry::Expiry,

@@ -2,8 +2,7 @@
 
 use twofold_expr::error::SqlError;
 use twofold_proto::{
-    catalog::{Purpose, TableDef},
-    disk_table::Storage,
+    catalog::{Purpose, TableDef, disk_table::Storage},
     format::ClusterVersion,
 };
 use twofold_sql_accounts::name::TableName;

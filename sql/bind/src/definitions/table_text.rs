@@ -7,9 +7,11 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, IndexMethod, TableDef},
-    collation::Collation,
-    constraint::{Check, CheckState, Constraints, ForeignKey},
+    catalog::{
+        ColumnDef, IndexDef, IndexMethod, TableDef,
+        constraint::{Check, CheckState, Constraints, ForeignKey},
+    },
+    row::collation::Collation,
     search::{Method, vector::Metric, words::Parser},
 };
 use twofold_sql_accounts::name::quoted;

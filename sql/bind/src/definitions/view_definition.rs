@@ -9,7 +9,7 @@ use std::{
 };
 
 use twofold_expr::{collation, expression::tree::Expr};
-use twofold_proto::sql_view::SqlView;
+use twofold_proto::catalog::sql_view::SqlView;
 use twofold_sql_accounts::{account::Grants, name::TableName};
 use twofold_sql_syntax::{
     Parsed, ast,

@@ -1,7 +1,7 @@
 //! Statements about views: CREATE, ALTER, DROP and SHOW CREATE VIEW.
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
+use twofold_proto::catalog::sql_view::{SqlView, VIEW_BYTES_MAX};
 use twofold_sql_accounts::{
     account::{Account, Who},
     name::{NAME_MAX, TableName, check_name, quoted},

@@ -13,7 +13,7 @@ use twofold_expr::{
     time_zone::TimeZone,
     types::SqlType,
 };
-use twofold_proto::constraint::CheckState;
+use twofold_proto::catalog::constraint::CheckState;
 use twofold_sql_syntax::parse_expression;
 
 use crate::{

@@ -3,7 +3,7 @@
 //! The catalog has an event as a procedure without parameters, so that it is compiled, backed up and replicated like one. A space
 //! ends its name, which no routine's can, and its schedule takes the place of the routine's data access.
 
-use twofold_proto::stored_program::{ProgramKind, StoredProgram};
+use twofold_proto::catalog::stored_program::{ProgramKind, StoredProgram};
 
 use super::{Event, Period, Schedule};
 

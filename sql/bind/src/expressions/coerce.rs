@@ -14,7 +14,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     float_scale::{computed_format, is_float, with_decimals},

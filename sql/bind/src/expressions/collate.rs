@@ -11,7 +11,7 @@ use twofold_expr::{
     },
     types::SqlType,
 };
-use twofold_proto::collation::{Collation, Repertoire};
+use twofold_proto::row::collation::{Collation, Repertoire};
 
 use super::{
     local::result_collation,

@@ -13,7 +13,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX};
+use twofold_proto::{format::ClusterVersion, limits::VALUE_BYTES_MAX, row::collation::Collation};
 use twofold_sql_syntax::ast::{self, Expr as Ast, Fallback};
 
 use super::{

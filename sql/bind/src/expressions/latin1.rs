@@ -11,7 +11,7 @@ use twofold_expr::{
     expression::{Context, Function, tree::Expr},
     value::Datum,
 };
-use twofold_proto::collation::Repertoire;
+use twofold_proto::row::collation::Repertoire;
 
 use super::names::Names;
 use crate::{Binder, constant};

@@ -6,7 +6,7 @@ use twofold_expr::{
     expression::{Conversion, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{catalog::ColumnDef, collation::Collation};
+use twofold_proto::{catalog::ColumnDef, row::collation::Collation};
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_syntax::{
     Syntax, VariableName, ast, parse_in,

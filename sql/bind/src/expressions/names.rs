@@ -10,7 +10,7 @@
 //! The enclosing queries come next, from the inside out: their columns, then their select lists unless the subquery is in
 //! WHERE or ON.
 
-use std::{cell::RefCell, collections::BTreeSet, fmt::Display};
+use std::{cell::RefCell, collections::BTreeSet};
 
 use twofold_expr::{
     error::{SqlError, codes},

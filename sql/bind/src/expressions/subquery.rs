@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 use twofold_sql_syntax::ast;
 
 use super::{

@@ -1,7 +1,7 @@
 //! The rows of `information_schema` for foreign keys and CHECK constraints.
 
 use twofold_expr::value::Datum;
-use twofold_proto::{constraint::CheckState, schema::Schema};
+use twofold_proto::catalog::{constraint::CheckState, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 
 use crate::{PRIMARY, definitions::constraint::published};

@@ -3,8 +3,8 @@
 use std::{iter, sync::Arc};
 
 use twofold_expr::{collation, declared::type_text, sql_mode::SqlMode, types::SqlType, value::Datum};
-use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
+use twofold_proto::catalog::{
+    ColumnDef, TableDef,
     stored_program::{ProgramKind, StoredProgram},
 };
 use twofold_sql_accounts::{

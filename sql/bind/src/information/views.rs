@@ -1,7 +1,7 @@
 //! The rows that describe a stored view.
 
 use twofold_expr::value::Datum;
-use twofold_proto::sql_view::SqlView;
+use twofold_proto::catalog::sql_view::SqlView;
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_syntax::view::CheckOption;
 

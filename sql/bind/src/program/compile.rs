@@ -9,8 +9,8 @@ use twofold_expr::{
     sql_mode::SqlMode,
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::ColumnDef,
+use twofold_proto::catalog::{
+    ColumnDef,
     schema::Schema,
     stored_program::{ProgramKind, StoredProgram, TriggerEvent},
 };

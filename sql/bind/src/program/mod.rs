@@ -12,9 +12,11 @@ use std::{ops::Range, sync::Arc};
 
 use twofold_expr::{charset::Encoding, error::SqlError, sql_mode::SqlMode};
 use twofold_proto::{
-    collation::Collation,
-    schema::Schema,
-    stored_program::{ProgramKind, StoredProgram},
+    catalog::{
+        schema::Schema,
+        stored_program::{ProgramKind, StoredProgram},
+    },
+    row::collation::Collation,
 };
 use twofold_sql_syntax::{
     Parsed,
@@ -46,6 +48,7 @@ pub struct Program {
     pub audited: std::collections::BTreeMap<usize, twofold_sql_syntax::audit::Audited>,
     /// By slot.
     pub variables: Vec<Arc<Variable>>,
+    /// Its compiled body.
     pub instructions: Vec<Instruction>,
     scopes: Vec<HandlerScope>,
 }
@@ -61,8 +64,10 @@ pub struct Environment {
     pub database_collation: Collation,
 }
 
+/// One step of a program.
 #[derive(Debug)]
 pub struct Instruction {
+    /// What it does.
     pub action: Action,
     /// The innermost handlers that apply to it.
     scope: Option<usize>,
@@ -85,15 +90,19 @@ pub enum Action {
     Unless(usize, usize),
     /// Jumps to the target whose position an expression gives.
     Switch(usize, Vec<usize>),
+    /// Continues at this instruction.
     Jump(usize),
+    /// Ends a function with the value of this statement.
     Return(usize),
     /// Opens a cursor with a query.
     Open(usize, usize),
     /// Reads a cursor's next row into these slots.
     Fetch(usize, Vec<usize>),
+    /// Closes this cursor.
     Close(usize),
     /// Closes those of a block's cursors that are open.
     Release(Range<usize>),
+    /// Raises an error.
     Fail(SqlError),
     /// Ends a handler's body.
     EndHandler,

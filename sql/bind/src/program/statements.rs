@@ -1,7 +1,7 @@
 //! Parses the SQL statements and expressions of a program, and refuses those that its kind cannot contain.
 
 use twofold_expr::error::{SqlError, codes as common};
-use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
+use twofold_proto::catalog::stored_program::{ProgramKind, TriggerEvent};
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_syntax::{
     Parsed, Parser, Scanner, Syntax, VariableName,

@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{Binary, json::JsonTable, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{collation::Collation, message::WhenLocked};
+use twofold_proto::{message::WhenLocked, row::collation::Collation};
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::ast::{self, JoinKind, SetOperation};
 
@@ -81,6 +81,7 @@ pub struct Made {
 }
 
 impl Made {
+    /// The derivation of a column's collation.
     pub fn derivation(&self, column: usize) -> Derivation {
         let is_name = |suffix: &&str| self.columns[column].0.ends_with(suffix);
         let parts = match &self.what {
@@ -390,7 +391,7 @@ impl From {
     }
 
     /// The source of a column of joined rows, and its place there.
-    pub(crate) fn source_of(&self, column: usize) -> Option<(&Source, usize)> {
+    pub fn source_of(&self, column: usize) -> Option<(&Source, usize)> {
         let source = self.sources.iter().find(|source| source.range().contains(&column))?;
         Some((source, column - source.offset))
     }

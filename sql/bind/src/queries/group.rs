@@ -10,7 +10,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::dependence::{column, determined_by};
 use crate::{

@@ -41,7 +41,12 @@ fn the_expansion_of_common_table_expressions_is_bounded() {
         let long = format!("SELECT l.x, '{}' AS y FROM @ l, @ r", "a".repeat(1 << 20));
         assert_eq!(number(&chain(7, &long)), 1436);
     };
-    twofold_sql_syntax::with_server_stack(check);
+    #[expect(
+        clippy::disallowed_types,
+        reason = "only a new thread has a stack as large as a server thread's"
+    )]
+    let thread = std::thread::Builder::new().stack_size(12 << 20);
+    thread.spawn(check).unwrap().join().unwrap();
 }
 
 #[test]

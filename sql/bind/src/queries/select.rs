@@ -10,7 +10,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_syntax::ast;
 use twofold_sql_wire::result::ResultColumn;
 

@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{common_type, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{collation::Strength, message::WhenLocked};
+use twofold_proto::{message::WhenLocked, row::collation::Strength};
 use twofold_sql_syntax::ast::{self, SetOperation};
 
 use super::{

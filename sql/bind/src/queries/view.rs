@@ -16,10 +16,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
-    sql_view::SqlView,
-};
+use twofold_proto::catalog::{ColumnDef, DeclaredType, sql_view::SqlView};
 use twofold_sql_accounts::{
     account::{Account, Grants, LOCALHOST, ROOT},
     name::{TableName, quoted},

@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 /// Identifies a column within a statement.
 pub type ColumnId = usize;

@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{Function, json::stored_input, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 
 fn converted(text: Expr, is_column: bool) -> Expr {
     Expr::Call(Function::JsonOfText, vec![text, Expr::Constant(is_column.into(), SqlType::BIGINT)])

@@ -7,7 +7,11 @@ use twofold_expr::{
     expression::Context,
     value::Datum,
 };
-use twofold_proto::{Durability, format::ClusterVersion, globals::Globals, replication::read_only};
+use twofold_proto::{
+    Durability,
+    catalog::{globals::Globals, replication::read_only},
+    format::ClusterVersion,
+};
 use twofold_sql_accounts::privilege::Privilege;
 use twofold_sql_syntax::ALL_VARIABLES;
 

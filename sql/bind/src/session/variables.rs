@@ -11,7 +11,10 @@ use twofold_expr::{
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::{Durability, mysql_replication::BinaryLog, replication::SITES_MAX};
+use twofold_proto::{
+    Durability,
+    catalog::{mysql_replication::BinaryLog, replication::SITES_MAX},
+};
 use twofold_sql_accounts::privilege::Privilege;
 use twofold_sql_syntax::ast::Isolation;
 
@@ -373,6 +376,7 @@ fn shown(name: &str, value: &Datum) -> String {
     }
 }
 
+/// Error 1231 for a value that a variable cannot have.
 pub fn wrong_value(name: &str, value: &Datum) -> SqlError {
     let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
     SqlError::new(codes::WRONG_VARIABLE_VALUE, text)

@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_expr::{error::SqlError, types::SqlType, value::Datum};
-use twofold_proto::{disk_table::DiskTableReport, ids::Endpoint, message::Report, schema::Schema};
+use twofold_proto::{
+    catalog::{disk_table::DiskTableReport, schema::Schema},
+    ids::Endpoint,
+    message::Report,
+};
 use twofold_sql_accounts::name::TableName;
 
 use super::{NUMBER, Part, TEXT, Take, id, names, owners};

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{
+        TableDef,
+        schema::{Index, Schema},
+    },
     error::{Error, ErrorCode},
     ids::{NodeId, TableId},
     message::Report,
-    schema::{Index, Schema},
 };
 
 /// The share of `data_memory` that writes may use, less the smallest row cache.

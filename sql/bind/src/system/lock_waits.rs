@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use twofold_cluster_client::{request::Inspected, tables::Tables};
 use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
+    catalog::schema::Schema,
     ids::TransactionId,
     message::{AwaitedLock, WaitReport},
-    schema::Schema,
 };
 use twofold_sql_accounts::name::TableName;
 

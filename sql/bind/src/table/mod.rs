@@ -5,7 +5,7 @@ pub mod rows;
 use std::sync::Arc;
 
 use twofold_expr::{declared::Declared, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_accounts::name::TableName;
 
 use super::Triggers;

@@ -16,9 +16,11 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::ColumnDef,
-    result::ResultRef,
-    row::{RowRef, encode_row},
-    value::{Value, ValueRef},
+    operation::result::ResultRef,
+    row::{
+        RowRef, encode_row,
+        value::{Value, ValueRef},
+    },
     wire::Reader,
 };
 
@@ -242,7 +244,7 @@ pub fn key_text(table: &BoundTable, key: &[u8], body: Option<&[u8]>) -> String {
     let row = body.and_then(|body| RowRef::new(schema, schema.version, key, body).ok()?.values().ok());
     let values = match row {
         Some(row) => schema.primary_key.iter().map(|&index| row[usize::from(index)].clone()).collect(),
-        None => twofold_proto::key::decode_key(schema, key).unwrap_or_default(),
+        None => twofold_proto::row::key::decode_key(schema, key).unwrap_or_default(),
     };
     let texts =
         table.schema.primary_key.iter().zip(values).map(|(&column, value)| value_text(table, column, value));
@@ -280,7 +282,7 @@ pub fn key(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Vec<u8>
         parts.push(values.get(place).ok_or_else(broken)?.borrowed());
     }
     let mut key = Vec::new();
-    twofold_proto::key::encode_key(&table.schema, &parts, &mut key).map_err(|_| broken())?;
+    twofold_proto::row::key::encode_key(&table.schema, &parts, &mut key).map_err(|_| broken())?;
     Ok(key)
 }
 

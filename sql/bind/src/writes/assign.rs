@@ -5,7 +5,7 @@ use twofold_expr::{
     expression::{Function, store::POSITION_ZERO, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{catalog::DeclaredType, collation::Repertoire};
+use twofold_proto::{catalog::DeclaredType, row::collation::Repertoire};
 use twofold_sql_syntax::ast::SetOperation;
 
 use crate::{

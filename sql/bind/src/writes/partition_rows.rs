@@ -8,10 +8,7 @@ use twofold_expr::{
     program::RowCheck,
     types::SqlType,
 };
-use twofold_proto::{
-    catalog::{Coverage, Purge, TableDef},
-    schema::Schema,
-};
+use twofold_proto::catalog::{Coverage, Purge, TableDef, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::{Syntax, ast, logical_partitions::LogicalPartitions, parse, view::parse_query};
 

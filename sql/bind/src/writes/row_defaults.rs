@@ -11,9 +11,8 @@ use twofold_expr::{
     time_zone::TimeZone,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
-    schema::Schema,
-    value::{Value, ValueRef},
+    catalog::{ColumnDef, DeclaredType, schema::Schema},
+    row::value::{Value, ValueRef},
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::parse;

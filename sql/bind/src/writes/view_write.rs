@@ -10,7 +10,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::tree::Expr,
 };
-use twofold_proto::schema::{Column, ColumnType, Schema, Table};
+use twofold_proto::catalog::schema::{Column, ColumnType, Schema, Table};
 use twofold_sql_accounts::{
     name::TableName,
     privilege::{Privilege, Privileges},

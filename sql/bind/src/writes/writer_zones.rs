@@ -8,7 +8,7 @@ use twofold_expr::{
     expression::{Context, tree::Expr},
     time_zone::TimeZone,
 };
-use twofold_proto::{schema::Schema, value::ValueRef};
+use twofold_proto::{catalog::schema::Schema, row::value::ValueRef};
 use twofold_sql_accounts::{account::Identity, name::TableName};
 use twofold_sql_syntax::parse;
 

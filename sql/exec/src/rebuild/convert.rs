@@ -16,7 +16,10 @@ use twofold_expr::{
     types::SqlType,
     value::{Datum, split_number},
 };
-use twofold_proto::{catalog::ColumnDef, collation::Repertoire, value::Value};
+use twofold_proto::{
+    catalog::ColumnDef,
+    row::{collation::Repertoire, value::Value},
+};
 use twofold_sql_bind::tree::BoundTable;
 
 /// A column before or after the change.

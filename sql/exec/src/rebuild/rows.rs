@@ -12,11 +12,12 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::Error,
-    key::encode_key,
-    operation::{BodyRef, Columns, Operation, OperationKind, Projection},
-    result::ResultRef,
+    operation::{BodyRef, Columns, Operation, OperationKind, Projection, result::ResultRef},
+    row::{
+        key::encode_key,
+        value::{Value, ValueRef},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef},
     wire::Reader,
 };
 use twofold_sql_bind::{

@@ -1,6 +1,6 @@
 //! The collations of comparisons and sort keys.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{Context, tree::Expr};
 

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     Binary, Context,

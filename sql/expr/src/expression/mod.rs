@@ -34,6 +34,8 @@ use std::{
     rc::Rc,
 };
 
+use twofold_proto::row::collation::Collation;
+
 use super::{
     budget::Kept,
     error::{Code, SqlError},
@@ -46,7 +48,6 @@ pub use function::Function;
 use pattern::Pattern;
 pub use set::Set;
 
-use twofold_proto::collation::Collation;
 pub use typing::{common_type, datum_type};
 
 /// Operators of two operands.

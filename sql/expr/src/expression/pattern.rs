@@ -3,7 +3,7 @@
 use std::fmt;
 
 use regex::RegexBuilder;
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     Context, Function,

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{Binary, Context, evaluate::binary, tree::Quantified};
 use crate::{

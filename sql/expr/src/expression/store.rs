@@ -2,10 +2,8 @@
 
 use serde::de::IgnoredAny;
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
-    collation::Repertoire,
-    schema::ColumnType,
-    value::Value,
+    catalog::{ColumnDef, DeclaredType, schema::ColumnType},
+    row::{collation::Repertoire, value::Value},
 };
 
 use super::{

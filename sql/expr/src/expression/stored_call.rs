@@ -4,7 +4,7 @@
 //! and fails. The executor runs the function, stores the result and evaluates that one expression again. This preserves the
 //! order of calls and the laziness of CASE, IF, AND and OR.
 
-use twofold_proto::stored_program::ProgramKey;
+use twofold_proto::catalog::stored_program::ProgramKey;
 
 use super::{Context, Function, function::Call, tree::Expr};
 use crate::{

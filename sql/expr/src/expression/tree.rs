@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     Binary, Context, Conversion, Function, Unary, declaration::Declaration, named_function::NamedFunction,

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{Function, function::Call, tree::Expr};
 use crate::{

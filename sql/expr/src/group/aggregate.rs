@@ -1,6 +1,6 @@
 //! The keys and aggregates that a grouping computes.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::state;
 use crate::{

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     aggregate::{Aggregate, Grouping},

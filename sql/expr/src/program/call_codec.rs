@@ -4,8 +4,8 @@
 //! name, and the name, user and host of a calling view. Only a stored function has a database. The name of a function that SQL cannot
 //! call by that name alone begins with [`SIGN`].
 
-use twofold_proto::{
-    catalog::DeclaredType,
+use twofold_proto::catalog::{
+    DeclaredType,
     stored_program::{ProgramKey, ProgramKind},
 };
 

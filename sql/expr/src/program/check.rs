@@ -1,6 +1,6 @@
 //! Validation of a program without the schemas of its tables.
 
-use twofold_proto::{collation::Collation, format::ClusterVersion, wire::Malformed};
+use twofold_proto::{format::ClusterVersion, row::collation::Collation, wire::Malformed};
 
 use super::{
     JOINS_MAX, JoinKind,

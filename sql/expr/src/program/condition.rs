@@ -3,7 +3,7 @@
 //! A comparison of a column with constants becomes a test of an integer against a range or a sorted list, so the constants are
 //! converted only once. Each such test keeps its expression for values that it does not expect.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::{
     cost::{KEY_GROWTH, Linear, UNIT, Usage},

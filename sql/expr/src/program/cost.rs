@@ -7,7 +7,7 @@
 use std::ops::{Add, AddAssign, Mul};
 
 use smallvec::SmallVec;
-use twofold_proto::{collation::Collation, format::ClusterVersion, limits::ROW_BYTES_MAX};
+use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX, row::collation::Collation};
 
 use super::{call_codec, expr_codec::marks};
 use crate::{

@@ -2,8 +2,8 @@
 //! The client's time can follow.
 
 use twofold_proto::{
-    collation::Collation,
     ids::{IndexId, TableId},
+    row::collation::Collation,
     search::Search,
     time::ClusterTime,
     wire::{Malformed, Reader, Writer},

@@ -5,7 +5,7 @@
 //! and the operand beside them is wrapped in one or two *marks*. A mark is a binary sort key, which changes no value.
 
 use twofold_proto::{
-    collation::Collation,
+    row::collation::Collation,
     wire::{Malformed, Reader, Writer},
 };
 

@@ -1,9 +1,9 @@
 //! A program that is ready to run on the rows of a table.
 
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema},
     ids::TableId,
     row::Accessor,
-    schema::{ColumnType, Schema},
     search::vector::Probe,
     wire::Malformed,
 };

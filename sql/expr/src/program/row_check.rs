@@ -1,12 +1,10 @@
 //! The condition of a CHECK constraint, as the catalog stores it and as a worker evaluates it.
 
 use twofold_proto::{
-    constraint::Check,
+    catalog::{constraint::Check, schema::Schema},
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    row::RowRef,
-    schema::Schema,
-    value::ValueRef,
+    row::{RowRef, value::ValueRef},
     wire::{Malformed, Reader},
 };
 

@@ -9,8 +9,13 @@ use std::{
 };
 
 use twofold_proto::{
-    constraint::Check, error::Error, evaluate::Expressions, format::ClusterVersion, ids::TableId,
-    row::RowRef, schema::Schema, value::Value, wire::Reader,
+    catalog::{constraint::Check, schema::Schema},
+    error::Error,
+    format::ClusterVersion,
+    ids::TableId,
+    operation::evaluate::Expressions,
+    row::{RowRef, value::Value},
+    wire::Reader,
 };
 
 use super::{

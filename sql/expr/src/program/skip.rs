@@ -7,11 +7,13 @@
 use std::ops::Bound;
 
 use twofold_proto::{
-    collation::Collation,
-    index::{EntryRange, truncation},
-    row::RowRef,
-    schema::{Index, Schema},
-    value::ValueRef,
+    catalog::schema::{Index, Schema},
+    row::{
+        RowRef,
+        collation::Collation,
+        index::{EntryRange, truncation},
+        value::ValueRef,
+    },
 };
 
 use super::{

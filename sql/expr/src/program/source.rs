@@ -1,9 +1,8 @@
 //! Conversion between stored values and the values of expressions.
 
 use twofold_proto::{
-    row::{Accessor, RowRef},
-    schema::{ColumnType, Schema},
-    value::ValueRef,
+    catalog::schema::{ColumnType, Schema},
+    row::{Accessor, RowRef, value::ValueRef},
     wire::Malformed,
 };
 

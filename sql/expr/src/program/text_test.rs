@@ -2,7 +2,7 @@
 //!
 //! Under every collation, a printable ASCII character equals no other, except possibly itself in the other case.
 
-use twofold_proto::collation::Collation;
+use twofold_proto::row::collation::Collation;
 
 use super::cost::{UNIT, Usage};
 use crate::{

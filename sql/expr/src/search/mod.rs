@@ -10,7 +10,7 @@ mod score;
 use std::{cell::RefCell, rc::Rc};
 
 use twofold_proto::{
-    collation::Collation,
+    row::collation::Collation,
     search::{
         Search, SearchTerm,
         words::{Parser, Tokenizer},

@@ -6,7 +6,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::Context,
 };
-use twofold_proto::stored_program::{ProgramKey, ProgramKind};
+use twofold_proto::catalog::stored_program::{ProgramKey, ProgramKind};
 use twofold_sql_accounts::{
     account::{Account, AccountClauses, Grants, Identity, LOCALHOST, Privilege as Clause, ROOT},
     name::TableName,

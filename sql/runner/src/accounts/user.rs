@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
-    schema::{Column, ColumnType, Index, Table},
-    value::Value,
+    catalog::schema::{Column, ColumnType, Index, Table},
+    row::value::Value,
 };
 use twofold_sql_accounts::{
     account::{Account, AccountClauses, Described, Grants, LOCALHOST, Limits, Options, ROOT},

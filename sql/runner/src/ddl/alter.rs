@@ -10,12 +10,14 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::TableDef,
-    constraint::Revision,
+    catalog::{
+        TableDef,
+        constraint::Revision,
+        redefine::{Redefinition, ViewRename, displaces_data},
+        schema::{Index, Schema, Table},
+    },
     error::{Error, ErrorCode},
     message::CatalogChange,
-    redefine::{Redefinition, ViewRename, displaces_data},
-    schema::{Index, Schema, Table},
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use twofold_cluster_client::{request::End, tables::Tables};
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::{ids::TableId, metadata_lock::Barred, operation::LockMode, schema::Schema};
+use twofold_proto::{
+    catalog::schema::Schema,
+    ids::TableId,
+    operation::{LockMode, metadata_lock::Barred},
+};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{AlterMethod, Define, ProgramDefinition};
 

@@ -15,14 +15,16 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{IndexDef, TableDef},
-    constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
+    catalog::{
+        IndexDef, TableDef,
+        constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
+        redefine::Redefinition,
+        schema::Schema,
+    },
     error::{Error, ErrorCode},
     ids::Epoch,
     message::{CatalogChange, WhenLocked},
     operation::Operation,
-    redefine::Redefinition,
-    schema::Schema,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::definitions::constraint::{self, Declaration, Scope, published};

@@ -9,12 +9,11 @@ use twofold_cluster_client::{
     tables::{CREATION_TIMES_TABLE, Tables},
 };
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     ids::TableId,
     message::CatalogChange,
     operation::{Columns, Operation, OperationKind},
-    row::encode_row,
-    schema::{Column, ColumnType, Schema, Table},
-    value::ValueRef,
+    row::{encode_row, value::ValueRef},
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_exec::KEYS_AT_ONCE;

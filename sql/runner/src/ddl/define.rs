@@ -16,19 +16,20 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{ColumnDef, Purpose, TableDef},
-    catalog_delta::CatalogDelta,
-    collation::Collation,
+    catalog::{
+        ColumnDef, Purpose, TableDef,
+        delta::CatalogDelta,
+        mysql_replication::DATABASES_TABLE as DATABASES,
+        schema::{Column, ColumnType, Schema, Table},
+        stored_program::ProgramChange,
+    },
     error::{Error, ErrorCode},
-    key::encode_key,
     message::CatalogChange,
-    mysql_replication::DATABASES_TABLE as DATABASES,
-    operation::{Columns, Operation, OperationKind},
-    result::{ResultCode, ResultRef},
-    row::encode_row,
-    schema::{Column, ColumnType, Schema, Table},
-    stored_program::ProgramChange,
-    value::ValueRef,
+    operation::{
+        Columns, Operation, OperationKind,
+        result::{ResultCode, ResultRef},
+    },
+    row::{collation::Collation, encode_row, key::encode_key, value::ValueRef},
     wire::Reader,
 };
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
@@ -143,7 +144,7 @@ async fn on_database(
 ) -> Result<(ResultCode, Collation), SqlError> {
     let schema = ensure(handle, databases_table).await?;
     let values = [ValueRef::from(name), ValueRef::from(collation::name(collation))];
-    let refused = |refusal: twofold_proto::result::Refusal| refusal.error(&schema, None);
+    let refused = |refusal: twofold_proto::operation::result::Refusal| refusal.error(&schema, None);
     let mut key = Vec::new();
     encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
     let mut operation = Operation::new(kind, &schema, key).map_err(Error::from)?;

@@ -1,4 +1,4 @@
-//! [Hidden tables](twofold_proto::hidden), which belong to one connection.
+//! [Hidden tables](twofold_proto::catalog::hidden), which belong to one connection.
 //!
 //! A [`HiddenTable`] removes its table when it goes out of scope. If its API node fails first, the owner's lease ends, and
 //! any other API node [sweeps](sweep_hidden_tables) the table away. A lease is acquired before the first of its tables is
@@ -13,14 +13,12 @@ use std::{
 
 use twofold_expr::error::SqlError;
 use twofold_proto::{
-    catalog::{Purpose, TableDef},
-    constraint::Constraints,
+    catalog::{
+        Purpose, TableDef, constraint::Constraints, hidden::hidden_name, mysql_replication::UNLOGGED_NUMBERS,
+        replication::STANDBY_OWNER, schema::Schema,
+    },
     error::{Error, ErrorCode},
-    hidden::hidden_name,
     message::CatalogChange,
-    mysql_replication::UNLOGGED_NUMBERS,
-    replication::STANDBY_OWNER,
-    schema::Schema,
 };
 use twofold_sql_accounts::name::TableName;
 

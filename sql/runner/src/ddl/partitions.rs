@@ -12,9 +12,11 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{Purge, TableDef},
+    catalog::{
+        Purge, TableDef,
+        schema::{Schema, Table},
+    },
     error::{Error, ErrorCode},
-    schema::{Schema, Table},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::{

@@ -9,16 +9,20 @@ use twofold_expr::{
     sql_mode::SqlMode,
 };
 use twofold_proto::{
-    catalog::TableDef,
-    constraint::{Constraints, Revision},
+    catalog::{
+        TableDef,
+        constraint::{Constraints, Revision},
+        redefine::Redefinition,
+        schema::Schema,
+    },
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{PartitionId, TableId, TableSet},
     message::{Report, Subject, Swap},
-    metadata_lock::{Barred, MetadataRequest},
-    operation::LockMode,
-    redefine::Redefinition,
-    schema::Schema,
+    operation::{
+        LockMode,
+        metadata_lock::{Barred, MetadataRequest},
+    },
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{Binder, system::check_room};

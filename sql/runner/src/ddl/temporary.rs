@@ -8,8 +8,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
+    catalog::redefine::Redefinition,
     error::{Error, ErrorCode},
-    redefine::Redefinition,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::{Define, Fill, HiddenCreation, table_exists};

@@ -7,7 +7,11 @@ use twofold_expr::{
     expression::{Context, Level},
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, error::ErrorCode, message::CatalogChange, sql_view::SqlView};
+use twofold_proto::{
+    catalog::{TableDef, sql_view::SqlView},
+    error::ErrorCode,
+    message::CatalogChange,
+};
 use twofold_sql_accounts::{
     account::{Account, Grants},
     name::{TableName, quoted},

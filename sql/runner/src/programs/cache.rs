@@ -9,7 +9,7 @@ use std::{
 
 use twofold_cluster_client::{request::CatalogVersion, tables::Tables};
 use twofold_expr::error::SqlError;
-use twofold_proto::{
+use twofold_proto::catalog::{
     schema::Schema,
     stored_program::{ProgramKey, StoredProgram},
 };

@@ -11,8 +11,8 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::stored_program::ProgramKey,
     error::{Error, ErrorCode},
-    stored_program::ProgramKey,
 };
 use twofold_sql_accounts::{
     account::Account,

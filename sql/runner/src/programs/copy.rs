@@ -7,7 +7,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::ColumnDef, collation::Repertoire};
+use twofold_proto::{catalog::ColumnDef, row::collation::Repertoire};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::Binder;
 use twofold_sql_syntax::{parse, program::variable::Variable};

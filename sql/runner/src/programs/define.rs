@@ -9,10 +9,12 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::{
+        schema::Schema,
+        stored_program::{ProgramChange, ProgramKind, StoredProgram},
+    },
     error::{Error, ErrorCode},
     message::CatalogChange,
-    schema::Schema,
-    stored_program::{ProgramChange, ProgramKind, StoredProgram},
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{

@@ -9,7 +9,7 @@ use twofold_expr::{
     expression::Warnings,
     sql_mode::SqlMode,
 };
-use twofold_proto::{collation::Collation, stored_program::ProgramKind};
+use twofold_proto::{catalog::stored_program::ProgramKind, row::collation::Collation};
 use twofold_sql_accounts::account::{Account, Grants, Identity, LOCALHOST, ROOT};
 use twofold_sql_bind::{
     Transaction,

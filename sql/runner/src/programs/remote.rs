@@ -11,8 +11,7 @@ use twofold_expr::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
-    metadata_lock,
-    operation::Operation,
+    operation::{Operation, metadata_lock},
 };
 use twofold_sql_bind::{
     program::machine::{Machine, Values},
@@ -186,8 +185,11 @@ impl Runner {
         binding: metadata_lock::Binding,
     ) -> Result<Option<Outcome>, Failure> {
         loop {
-            let request =
-                twofold_proto::routine::request(first, routine.prepared.may_write, &call.to_bytes());
+            let request = twofold_proto::operation::routine::request(
+                first,
+                routine.prepared.may_write,
+                &call.to_bytes(),
+            );
             match self.call_routine(request, binding, &routine.tables).await? {
                 Some(Outcome { ending: Ending::UnknownRoutine, .. }) if call.routine.is_empty() => {
                     call.routine.clone_from(&routine.bytes);

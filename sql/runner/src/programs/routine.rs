@@ -15,10 +15,10 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::ColumnType,
     format::ClusterVersion,
     message::WhenLocked,
     operation::{LockMode, OperationKind},
-    schema::ColumnType,
 };
 use twofold_sql_bind::{
     Receiver,

@@ -7,7 +7,7 @@ use std::{
 
 use twofold_cluster_client::request::CatalogVersion;
 use twofold_expr::program::routine::{Digest, Instruction, PreparedRoutine, Procedure, Routine};
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_bind::{program::Program, session::BindScope};
 
 use super::cache::{Binding, Loaded};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::{error::SqlError, value::Datum};
-use twofold_proto::{
+use twofold_proto::catalog::{
     schema::{Column, ColumnType, Index, Table},
     stored_program::{ProgramChange, ProgramKey, ProgramKind, StoredProgram},
 };

@@ -5,7 +5,7 @@ use twofold_expr::{
     error::{Code, SqlError, codes},
     types::SqlType,
 };
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::expiry::Expiry;
 

@@ -11,7 +11,11 @@ mod vectors;
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_expr::value::Datum;
-use twofold_proto::{ids::TableId, replication::Role, schema::Schema, time::Time};
+use twofold_proto::{
+    catalog::{replication::Role, schema::Schema},
+    ids::TableId,
+    time::Time,
+};
 use twofold_sql_accounts::name::TableName;
 
 use super::{Runner, Severity, Stop, Thread};

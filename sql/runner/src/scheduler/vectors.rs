@@ -13,9 +13,8 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{IndexDef, IndexRole},
+    catalog::{IndexDef, IndexRole, schema::Schema},
     ids::IndexId,
-    schema::Schema,
     search::{
         Method, SearchIndex,
         centroids::{Centroids, Point},

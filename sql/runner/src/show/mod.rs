@@ -15,7 +15,10 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::TableDef, collation::Collation, schema::Schema};
+use twofold_proto::{
+    catalog::{TableDef, schema::Schema},
+    row::collation::Collation,
+};
 use twofold_sql_accounts::{
     name::{TableName, quoted},
     privilege::Privilege,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::value::Datum;
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
     information::{View, keys, statistics_rows},

@@ -8,11 +8,11 @@ use std::{
 
 use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{PartitionId, TableId},
     message::Subject,
-    schema::Schema,
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{

@@ -4,7 +4,6 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::{Context, Level},
 };
-use twofold_proto::sql_profile::SqlProfile;
 use twofold_sql_bind::Transaction;
 use twofold_sql_exec::{Entered, Written};
 use twofold_sql_syntax::ast::Isolation;
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::{Runner, Stop, table_locks::conflicting_read_lock};
 use twofold_cluster_client::request::{self, End};
-use twofold_proto::ids::TableSet;
+use twofold_proto::{catalog::sql_profile::SqlProfile, ids::TableSet};
 
 impl Runner {
     /// Runs BEGIN, COMMIT, LOCK TABLES or another statement that controls transactions.

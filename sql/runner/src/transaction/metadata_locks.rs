@@ -11,13 +11,15 @@ use twofold_expr::{
     expression::{Context, tree::Expr},
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
     message::{Optimistic, WhenLocked},
-    metadata_lock::{Binding, Intent, MetadataRequest},
-    operation::{LockMode, Operation},
-    schema::Schema,
+    operation::{
+        LockMode, Operation,
+        metadata_lock::{Binding, Intent, MetadataRequest},
+    },
     time::Time,
 };
 use twofold_sql_bind::{
@@ -83,7 +85,7 @@ impl Encoder<'_> {
         encoded
     }
 
-    /// Encodes the reads of entries, each with a copy of the read of a row. See [`twofold_proto::unique::Lookups::Rows`].
+    /// Encodes the reads of entries, each with a copy of the read of a row. See [`twofold_proto::catalog::unique::Lookups::Rows`].
     pub fn encode_lookups(
         self,
         (entries, row): (&[Operation], &Operation),

@@ -16,16 +16,18 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::{Failure, TransactionToken},
     ids::{Epoch, TableId, ViewNumber},
     message::{Optimistic, TransactionState},
-    metadata_lock::{Binding, MetadataRequest},
-    operation::{LockMode, Operation},
+    operation::{
+        LockMode, Operation,
+        metadata_lock::{Binding, MetadataRequest},
+        range_write::{self, RangeResult},
+        routine::RoutineResult,
+    },
     placement::KeyHash,
-    range_write::{self, RangeResult},
-    routine::RoutineResult,
-    schema::Schema,
     time::Time,
 };
 use twofold_sql_exec::{Locked, LockedRows, Position, Refused, Written};

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use twofold_expr::program::routine::Outcome;
 use twofold_proto::{
-    failure::Failure, ids::TableId, message::WhenLocked, metadata_lock::Binding, operation::Operation,
-    schema::Schema,
+    catalog::schema::Schema,
+    failure::Failure,
+    ids::TableId,
+    message::WhenLocked,
+    operation::{Operation, metadata_lock::Binding},
 };
 
 use super::metadata_locks::Encoder;

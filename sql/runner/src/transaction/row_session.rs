@@ -10,11 +10,11 @@ use twofold_cluster_client::{
 use twofold_expr::{error::SqlError, sql_mode::SqlMode};
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorClass, ErrorCode},
     failure::Failure,
     message::TransactionState,
     operation::{Operation, OperationRef},
-    schema::Schema,
 };
 use twofold_sql_accounts::account::Grants;
 use twofold_sql_exec::Position;

@@ -5,19 +5,17 @@ use std::{borrow::Cow, sync::Arc};
 use twofold_cluster_client::request::{End, Results};
 use twofold_expr::{error::SqlError, time_zone::TimeZone, types::SqlType, value::Datum};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::{CurrentRow, append_row, evaluate, holds},
-    key::encode_key,
-    metadata_lock::Binding,
     operation::{
         Assignment, Assignments, BodyRef, Change, Columns, LockMode, Operation, OperationKind, OperationRef,
         Projection,
+        evaluate::{CurrentRow, append_row, evaluate, holds},
+        metadata_lock::Binding,
+        result::{Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow},
     },
-    result::{Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
+    row::{RowRef, key::encode_key, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
     wire::{Malformed, Reader},
 };
 use twofold_sql_accounts::name::{TableName, quoted};

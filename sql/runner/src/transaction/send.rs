@@ -7,13 +7,15 @@ use crate::Runner;
 use twofold_cluster_client::request::{Answer, End, Isolation, Operations, Request, Results};
 use twofold_expr::expression::Context;
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorClass, ErrorCode},
     failure::Failure,
     limits::ROW_BYTES_MAX,
     message::WhenLocked,
-    metadata_lock::{Binding, Intent},
-    operation::{LockMode, Operation, OperationKind},
-    schema::Schema,
+    operation::{
+        LockMode, Operation, OperationKind,
+        metadata_lock::{Binding, Intent},
+    },
 };
 use twofold_sql_exec::{KeyRead, LockUse, Route, Snapshot, backend::Backend};
 

@@ -8,12 +8,12 @@ use twofold_cluster_client::{
 };
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{Epoch, TableSet},
     message::Optimistic,
     operation::Operation,
-    schema::Schema,
     time::Time,
 };
 use twofold_sql_bind::tree::Statement;

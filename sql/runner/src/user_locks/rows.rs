@@ -6,15 +6,15 @@ use twofold_cluster_client::request::{Operations, Options};
 use twofold_expr::error::SqlError;
 use twofold_proto::{
     Durability,
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    filter::Comparison,
-    key::encode_key,
-    operation::{Change, Columns, Operation, OperationKind},
-    result::{ResultCode, ResultRef},
-    row::encode_row,
-    schema::Schema,
+    operation::{
+        Change, Columns, Operation, OperationKind,
+        filter::Comparison,
+        result::{ResultCode, ResultRef},
+    },
+    row::{encode_row, key::encode_key, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
     wire::Reader,
 };
 use twofold_stream::lease::{LOCKS_TABLE, locks_table};

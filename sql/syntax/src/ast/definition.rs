@@ -1,6 +1,10 @@
 //! The definitions of tables.
 
-use twofold_proto::{Durability, constraint::ReferentialAction, disk_table::Storage, search::Method};
+use twofold_proto::{
+    Durability,
+    catalog::{constraint::ReferentialAction, disk_table::Storage},
+    search::Method,
+};
 
 use super::{Expr, Name};
 use crate::{expiry::Expiry, logical_partitions::LogicalPartitions, type_name::TypeName};

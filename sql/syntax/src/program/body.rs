@@ -16,42 +16,80 @@ pub type Text<'t> = &'t [u8];
 
 /// A statement of a body.
 pub enum Node<'t> {
+    /// An ordinary statement.
     Sql(Text<'t>),
+    /// BEGIN … END.
     Block {
+        /// Its label.
         label: Option<String>,
+        /// Its DECLARE statements.
         declarations: Vec<Declaration<'t>>,
+        /// Its other statements.
         body: Vec<Node<'t>>,
     },
     /// IF or CASE. A CASE in which nothing matches is an error.
     Choice {
+        /// CASE.
         is_case: bool,
+        /// The value after CASE.
         operand: Option<Text<'t>>,
+        /// The conditions with their statements.
         arms: Vec<Arm<'t>>,
+        /// ELSE.
         otherwise: Option<Vec<Node<'t>>>,
     },
     /// LOOP, WHILE or REPEAT.
     Loop {
+        /// Its label.
         label: Option<String>,
+        /// The condition of WHILE.
         condition: Option<Text<'t>>,
+        /// The condition of REPEAT.
         until: Option<Text<'t>>,
+        /// Its statements.
         body: Vec<Node<'t>>,
     },
+    /// LEAVE, with its label.
     Leave(String),
+    /// ITERATE, with its label.
     Iterate(String),
+    /// RETURN, with its expression.
     Return(Text<'t>),
+    /// OPEN, with its cursor.
     Open(String),
+    /// FETCH, with its cursor and variables.
     Fetch(String, Vec<String>),
+    /// CLOSE, with its cursor.
     Close(String),
 }
 
 /// A condition or value, and the statements that it selects.
 pub type Arm<'t> = (Text<'t>, Vec<Node<'t>>);
 
+/// A DECLARE statement.
 pub enum Declaration<'t> {
-    Variables { names: Vec<String>, data_type: Text<'t>, default: Option<Text<'t>> },
+    /// Variables.
+    Variables {
+        /// Their names.
+        names: Vec<String>,
+        /// Their type.
+        data_type: Text<'t>,
+        /// DEFAULT.
+        default: Option<Text<'t>>,
+    },
+    /// A condition.
     Condition(String, Matches),
+    /// A cursor, with its query.
     Cursor(String, Text<'t>),
-    Handler { exits: bool, conditions: Vec<ConditionName>, body: Box<Node<'t>> },
+    /// A handler.
+    Handler {
+        /// EXIT.
+        exits: bool,
+        /// The conditions that it handles.
+        conditions: Vec<ConditionName>,
+        /// Its statement.
+        body: Box<Node<'t>>,
+    },
 }
 
 /// A condition as a handler or SIGNAL names it.
@@ -238,6 +276,7 @@ impl<'t> Parser<'t> {
         Ok(Declaration::Variables { names, data_type, default })
     }
 
+    /// An error number, an SQLSTATE, a class of conditions, or the name of a condition.
     pub fn condition(&mut self) -> Result<ConditionName, SqlError> {
         let number = str::from_utf8(self.token()).ok().and_then(|digits| digits.parse::<u64>().ok());
         Ok(ConditionName::Value(

@@ -1,7 +1,7 @@
 //! CREATE PROCEDURE, FUNCTION and TRIGGER, and the characteristics that ALTER changes.
 
 use twofold_expr::{error::SqlError, sql_mode::SqlMode};
-use twofold_proto::stored_program::{ProgramKind, TriggerEvent};
+use twofold_proto::catalog::stored_program::{ProgramKind, TriggerEvent};
 use twofold_sql_accounts::account::Who;
 
 use super::{ProgramName, ProgramSyntax, body::Text};

@@ -7,7 +7,7 @@ mod definition;
 pub mod variable;
 
 use twofold_expr::{error::SqlError, sql_mode::SqlMode, types::SqlType};
-use twofold_proto::stored_program::ProgramKind;
+use twofold_proto::catalog::stored_program::ProgramKind;
 
 pub(super) use self::definition::{cut, definition};
 pub use self::{

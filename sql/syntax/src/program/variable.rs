@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::ColumnDef, schema::Column};
+use twofold_proto::catalog::{ColumnDef, schema::Column};
 
 use super::codes;
 
@@ -59,6 +59,7 @@ pub struct Variable {
 }
 
 impl Variable {
+    /// The variable in this slot, which is declared after `outer`.
     pub fn new(slot: usize, column: ColumnDef, outer: Option<Arc<Variable>>) -> Variable {
         let sql_type = SqlType::of(&column);
         Variable { slot, outer, ..Variable::of_type(column, sql_type) }

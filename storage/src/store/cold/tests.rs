@@ -1,9 +1,8 @@
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     ids::{Epoch, IndexId},
-    row::encode_row,
-    schema::{Column, ColumnType, Index, Table},
+    row::{encode_row, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
     wire::Reader,
 };
 

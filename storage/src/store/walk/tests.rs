@@ -2,13 +2,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use proptest::{collection::vec, prelude::*};
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     ids::{Epoch, Version},
-    index::encode_entry,
     message::{ALL_TAGS, Image, QueryTarget},
-    row::{RowRef, encode_row},
-    schema::{Column, ColumnType, Index, Table},
+    row::{RowRef, encode_row, index::encode_entry, value::ValueRef},
     time::ClusterTime,
-    value::ValueRef,
 };
 
 use super::*;

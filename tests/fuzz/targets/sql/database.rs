@@ -14,7 +14,7 @@ use twofold_expr::{
     expression::{Context, tree::Expr},
     value::Datum,
 };
-use twofold_proto::{schema::Schema, sql_view::SqlView};
+use twofold_proto::catalog::{schema::Schema, sql_view::SqlView};
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_bind::{
     session::{PACKET_MAX, Session},

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{TableDef, schema::Schema},
     ids::{IndexId, TableId},
-    schema::Schema,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::{

@@ -11,13 +11,15 @@ use twofold_expr::{
     program::{Limits, NoPartners, Prepared, Runner, tree::Program},
 };
 use twofold_proto::{
-    evaluate::{CurrentRow, append_scanned},
+    catalog::schema::Schema,
     failure::Failure,
     ids::{TableId, TableSet, Version},
-    operation::{BodyRef, Operation, OperationKind, OperationRef},
-    result::{ResultCode, ResultHead},
+    operation::{
+        BodyRef, Operation, OperationKind, OperationRef,
+        evaluate::{CurrentRow, append_scanned},
+        result::{ResultCode, ResultHead},
+    },
     row::RowRef,
-    schema::Schema,
     time::ClusterTime,
     wire::Reader,
 };

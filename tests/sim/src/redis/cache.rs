@@ -2,13 +2,17 @@
 
 use std::{ops::Range, rc::Rc};
 
-use twofold_apinode::redis::Engine;
 use twofold_cluster_client::request::Request;
-use twofold_proto::{error::ErrorCode, eviction::EVICT_LRU, message::CatalogChange, schema::Table};
+use twofold_proto::{
+    catalog::{eviction::EVICT_LRU, schema::Table},
+    error::ErrorCode,
+    message::CatalogChange,
+};
 use twofold_redis::{
     layout,
     resp::{Output, Protocol, Reply},
 };
+use twofold_redis_engine::Engine;
 
 use super::{
     CONNECTIONS,

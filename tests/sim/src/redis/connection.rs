@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use twofold_apinode::redis::{Engine, Stop, Watch, keyspace};
 use twofold_proto::{
     error::ErrorCode,
     random::Random,
@@ -13,6 +12,7 @@ use twofold_redis::{
     spec::Command,
     value::Type,
 };
+use twofold_redis_engine::{Engine, Stop, Watch, keyspace};
 
 use super::{
     Shared, Style,

@@ -20,10 +20,10 @@ use std::{
 
 pub(crate) use cache::MEMORY as CACHE_MEMORY;
 pub(crate) use port::TOKENS;
-use twofold_apinode::redis::{Engine, Pending};
 use twofold_cluster_client::request::Answer;
 use twofold_proto::{random::Random, time::Duration};
 use twofold_redis::value::Type;
+use twofold_redis_engine::{Engine, Pending};
 
 use self::{
     connection::{Connection, read_group},

@@ -10,18 +10,18 @@ use std::{
     task::Poll,
 };
 
-use twofold_apinode::redis::{Cluster, Pending};
 use twofold_cluster_client::request::{Answer, CatalogVersion, End, Request};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::Incarnation,
     message::Catalog,
     operation::OperationRef,
-    schema::Schema,
     time::{ClusterTime, Duration, Time},
     wire::Reader,
 };
+use twofold_redis_engine::{Cluster, Pending};
 
 use crate::world::{World, process::State};
 

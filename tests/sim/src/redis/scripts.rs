@@ -5,8 +5,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use twofold_apinode::redis::{Engine, Group, Groups, Habits, Hooks, Stop, Transaction};
 use twofold_redis::resp::{Output, Reply};
+use twofold_redis_engine::{Engine, Group, Groups, Habits, Hooks, Stop, Transaction};
 
 use super::{
     Shared,

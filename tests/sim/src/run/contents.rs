@@ -5,20 +5,26 @@ use std::{collections::BTreeMap, ops::Range};
 use twofold_cluster_client::request::{Answer, Inspected, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
-    copies::copies_table,
-    global_index::encode_digest,
+    catalog::{
+        copies::copies_table,
+        global_index::encode_digest,
+        schema::{Index, Schema, Table},
+        unique::encode_entry_key,
+    },
     ids::{Endpoint, PartitionId, TableId, WorkerId},
-    index::EntryRange,
-    key::{decode_key, distribution_hash},
-    large::parts_table,
     message::Subject,
-    operation::LockMode,
+    operation::{
+        LockMode,
+        result::{ResultCode, ResultRef, ReturnedRow},
+    },
     placement::{Groups, PartitionMap},
-    result::{ResultCode, ResultRef, ReturnedRow},
-    row::{RowRef, encode_row},
-    schema::{Index, Schema, Table},
+    row::{
+        RowRef, encode_row,
+        index::EntryRange,
+        key::{decode_key, distribution_hash},
+        large::parts_table,
+    },
     time::Duration,
-    unique::encode_entry_key,
     wire::Reader,
 };
 

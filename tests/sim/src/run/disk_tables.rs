@@ -3,13 +3,15 @@
 use twofold_cluster_client::request::{Answer, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::{
+        TableDef,
+        redefine::Redefinition,
+        schema::{Schema, Table},
+    },
     error::ErrorCode,
     failure::Failure,
     message::CatalogChange,
     operation::{LockMode, Operation},
-    redefine::Redefinition,
-    schema::{Schema, Table},
     time::Duration,
 };
 

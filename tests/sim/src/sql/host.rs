@@ -22,6 +22,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
+    catalog::sql_profile::{SqlProfile, SqlSettings},
     config::ClusterConfig,
     error::Error,
     failure::Failure,
@@ -29,7 +30,6 @@ use twofold_proto::{
     ids::{Epoch, NodeId, TableId, ViewNumber},
     message::{Catalog, CatalogChange, Outcome, Status, TransactionState},
     random::Random,
-    sql_profile::{SqlProfile, SqlSettings},
     time::{ClusterTime, Duration, Time},
 };
 use twofold_sql_accounts::account::{Account, Identity};

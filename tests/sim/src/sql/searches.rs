@@ -5,12 +5,10 @@ use std::{future::poll_fn, pin::pin};
 
 use twofold_cluster_client::request::Request;
 use twofold_proto::{
-    catalog::{IndexDef, IndexMethod, TableDef},
+    catalog::{IndexDef, IndexMethod, TableDef, redefine::Redefinition, schema::Index},
     ids::IndexId,
     message::CatalogChange,
     random::Random,
-    redefine::Redefinition,
-    schema::Index,
     search::{Method, centroids::Centroids, vector::Metric},
 };
 use twofold_sql_exec::Pending;

@@ -1,13 +1,12 @@
 //! The table and the writers of active-active sites.
 
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{Column, ColumnType, Schema, Table},
     error::Error,
     operation::{Operation, OperationKind},
     random::Random,
-    schema::{Column, ColumnType, Schema, Table},
+    row::{collation::Collation, value::Value},
     time::{ClusterTime, Duration},
-    value::Value,
 };
 use twofold_stream::{
     Host,

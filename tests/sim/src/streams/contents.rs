@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    catalog::TableDef,
-    change::{BeforeImage, Notes, RowChange, row_changes},
+    catalog::{
+        TableDef,
+        mysql_replication::{LOG_TABLE, is_logged},
+        schema::Schema,
+    },
     ids::{Epoch, TableId},
     message::{Catalog, Image},
-    mysql_replication::{LOG_TABLE, is_logged},
+    operation::change::{BeforeImage, Notes, RowChange, row_changes},
     row::check_row,
-    schema::Schema,
     time::ClusterTime,
 };
 use twofold_stream::{Event, rows};

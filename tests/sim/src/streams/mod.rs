@@ -20,14 +20,16 @@ use std::{
 pub(crate) use port::TOKENS;
 use twofold_cluster_client::request::Answer;
 use twofold_proto::{
+    catalog::{
+        mysql_replication::LOG_TABLE,
+        replication::Stamp,
+        schema::{Column, ColumnType, Table},
+    },
     config::DEFAULT_CHANGE_RETENTION,
     error::{Error, ErrorClass, ErrorCode},
-    mysql_replication::LOG_TABLE,
     random::Random,
-    replication::Stamp,
-    schema::{Column, ColumnType, Table},
+    row::value::Value,
     time::{Duration, Time},
-    value::Value,
 };
 use twofold_stream::{
     Host, Position,

@@ -1,6 +1,8 @@
 //! Restores and replication links, with interruptions.
 
-use twofold_proto::{change::row_changes, error::Error, random::Random, replication::Stamp, time::Duration};
+use twofold_proto::{
+    catalog::replication::Stamp, error::Error, operation::change::row_changes, random::Random, time::Duration,
+};
 use twofold_stream::{
     Event, Start, host,
     replication::{Applier, Mode, Source, link},

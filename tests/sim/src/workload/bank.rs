@@ -3,12 +3,11 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     error::ErrorCode,
-    filter::Comparison,
     message::TransactionState,
-    operation::{Change, LockMode, Operation},
-    schema::{ColumnType, Schema, Table},
-    value::ValueRef,
+    operation::{Change, LockMode, Operation, filter::Comparison},
+    row::value::ValueRef,
 };
 
 use super::{

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, ops::Range};
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Options};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Table},
     error::ErrorCode,
     ids::TransactionId,
     message::TransactionState,
-    schema::{ColumnType, Table},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use super::{

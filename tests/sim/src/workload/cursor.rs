@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use twofold_cluster_client::request::{Answer, RangeStep, Request, Results};
 use twofold_proto::{
+    catalog::schema::Schema,
     error::ErrorClass,
     ids::{IndexId, PartitionId},
-    index::EntryRange,
-    schema::Schema,
+    row::index::EntryRange,
 };
 
 use super::rows;

@@ -10,14 +10,12 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     ids::PartitionId,
-    index::EntryRange,
     message::TransactionState,
-    operation::{Change, Operation},
+    operation::{Change, Operation, range_lock::LockedRange},
     placement::KeyHash,
-    range_lock::LockedRange,
-    schema::{ColumnType, Schema, Table},
-    value::ValueRef,
+    row::{index::EntryRange, value::ValueRef},
 };
 
 use super::{

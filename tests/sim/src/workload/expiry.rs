@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    operation::LockMode,
-    result::ResultCode,
-    schema::{ColumnType, Table},
+    catalog::schema::{ColumnType, Table},
+    operation::{LockMode, result::ResultCode},
+    row::value::ValueRef,
     time::{ClusterTime, Time},
-    value::ValueRef,
 };
 
 use super::{

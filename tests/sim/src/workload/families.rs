@@ -6,12 +6,14 @@ use std::collections::{BTreeSet, VecDeque};
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
-    constraint::{CascadedRow, Constraints, ForeignKey, ReferentialAction},
+    catalog::{
+        constraint::{CascadedRow, Constraints, ForeignKey, ReferentialAction},
+        schema::{ColumnType, Index, Table},
+    },
     error::ErrorCode,
     message::TransactionState,
     operation::{Change, Operation},
-    schema::{ColumnType, Index, Table},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use super::{

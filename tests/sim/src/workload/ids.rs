@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Options, Request};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Table},
     error::ErrorCode,
     message::TransactionState,
     operation::Change,
-    schema::{ColumnType, Table},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use super::{

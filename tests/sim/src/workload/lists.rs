@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{self, Answer, Begin, End, Isolation, Request};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     error::{ErrorClass, ErrorCode},
     failure::Failure,
     ids::TransactionId,
     message::TransactionState,
     operation::{LockMode, Operation as Wire},
-    schema::{ColumnType, Schema, Table},
+    row::value::{Value, ValueRef},
     time::Time,
-    value::{Value, ValueRef},
 };
 
 use super::{

@@ -12,17 +12,15 @@ use twofold_cluster_client::request::{
     Answer, Begin, End, Isolation, Locking, Options, Request, Scope, Statement,
 };
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     error::ErrorCode,
     failure::Failure,
-    index::EntryRange,
     message::{TransactionState, WhenLocked},
-    operation::{Change, LockMode, Operation},
+    operation::{Change, LockMode, Operation, range_lock::LockedRange},
     placement::KeyHash,
     random::Random,
-    range_lock::LockedRange,
-    schema::{ColumnType, Schema, Table},
+    row::{index::EntryRange, value::ValueRef},
     time::{Duration, Time},
-    value::ValueRef,
 };
 
 use super::{

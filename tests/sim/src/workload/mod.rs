@@ -51,12 +51,11 @@ use twofold_cluster_client::{
     request::{Answer, Request},
 };
 use twofold_proto::{
-    constraint::Constraints,
+    catalog::{constraint::Constraints, schema::Table},
     format::ClusterVersion,
     ids::Incarnation,
     message::Catalog,
     random::Random,
-    schema::Table,
     time::{Duration, Time},
 };
 

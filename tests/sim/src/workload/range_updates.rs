@@ -5,14 +5,12 @@ use std::ops::Bound;
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Table},
     error::ErrorCode,
-    index::EntryRange,
     message::TransactionState,
-    operation::{Change, LockMode, Operation},
+    operation::{Change, LockMode, Operation, range_lock::LockedRange},
     placement::KeyHash,
-    range_lock::LockedRange,
-    schema::{ColumnType, Table},
-    value::ValueRef,
+    row::{index::EntryRange, value::ValueRef},
 };
 
 use super::{

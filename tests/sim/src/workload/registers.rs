@@ -3,11 +3,10 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
-    filter::Comparison,
+    catalog::schema::{ColumnType, Schema, Table},
     message::TransactionState,
-    operation::{Change, LockMode, Operation as Wire},
-    schema::{ColumnType, Schema, Table},
-    value::Value,
+    operation::{Change, LockMode, Operation as Wire, filter::Comparison},
+    row::value::Value,
 };
 
 use super::{

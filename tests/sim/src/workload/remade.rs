@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     error::ErrorCode,
     message::CatalogChange,
-    schema::{ColumnType, Schema, Table},
-    value::ValueRef,
+    row::value::ValueRef,
 };
 
 use super::{

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request, Results};
 use twofold_proto::{
+    catalog::schema::{ColumnType, Schema, Table},
     message::TransactionState,
-    operation::{Change, Columns, LockMode, Operation},
-    result::ResultRef,
-    schema::{ColumnType, Schema, Table},
-    value::ValueRef,
+    operation::{Change, Columns, LockMode, Operation, result::ResultRef},
+    row::value::ValueRef,
     wire::Reader,
 };
 

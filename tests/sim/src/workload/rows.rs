@@ -2,16 +2,20 @@
 
 use twofold_cluster_client::request::Operations;
 use twofold_proto::{
-    aggregate::{Aggregate, Aggregates},
-    filter::{Comparison, FilterBuilder},
+    catalog::schema::{Column, ColumnType, Index, Schema, Table},
     ids::Version,
-    key::encode_key,
-    operation::{BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection},
-    result::{ResultCode, ResultRef, ReturnedRow},
-    row::{RowRef, encode_row},
-    schema::{Column, ColumnType, Index, Schema, Table},
+    operation::{
+        BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection,
+        aggregate::{Aggregate, Aggregates},
+        filter::{Comparison, FilterBuilder},
+        result::{ResultCode, ResultRef, ReturnedRow},
+    },
+    row::{
+        RowRef, encode_row,
+        key::encode_key,
+        value::{Value, ValueRef, wide_number},
+    },
     time::ClusterTime,
-    value::{Value, ValueRef, wide_number},
     wire::Reader,
 };
 
@@ -188,7 +192,7 @@ pub fn result(schema: &Schema, bytes: &[u8]) -> Read {
     };
     let (before, later) = values(result.before).unzip();
     let number = result.head.key.map(|key| {
-        let values = twofold_proto::key::decode_key(schema, key).expect("the key is the table's");
+        let values = twofold_proto::row::key::decode_key(schema, key).expect("the key is the table's");
         match values[..] {
             [Value::UInt(number)] => number,
             ref other => panic!("{other:?} is no key here"),

@@ -10,10 +10,12 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    index::EntryRange,
+    catalog::schema::{Column, ColumnType, Index, Schema, Table},
     message::CatalogChange,
-    schema::{Column, ColumnType, Index, Schema, Table},
-    value::{Value, ValueRef},
+    row::{
+        index::EntryRange,
+        value::{Value, ValueRef},
+    },
 };
 
 use super::{

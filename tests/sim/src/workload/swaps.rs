@@ -1,4 +1,4 @@
-//! Two tables exchange their names under [metadata locks](twofold_proto::metadata_lock), while transactions write to one name as
+//! Two tables exchange their names under [metadata locks](twofold_proto::operation::metadata_lock), while transactions write to one name as
 //! SQL does: each statement looks the name up again, and carries its binding.
 
 use std::collections::VecDeque;
@@ -7,17 +7,21 @@ use twofold_cluster_client::request::{
     Answer, Begin, End, Isolation, Operations, Options, Request, Statement,
 };
 use twofold_proto::{
+    catalog::{
+        redefine::Redefinition,
+        schema::{ColumnType, Schema, Table},
+    },
     error::ErrorCode,
     ids::TableId,
     message::{CatalogChange, TransactionState},
-    metadata_lock::{Barred, Binding, MetadataRequest},
-    operation::{LockMode, Operation},
+    operation::{
+        LockMode, Operation,
+        metadata_lock::{Barred, Binding, MetadataRequest},
+        range_lock::LockedRange,
+    },
     placement::KeyHash,
-    range_lock::LockedRange,
-    redefine::Redefinition,
-    schema::{ColumnType, Schema, Table},
+    row::value::ValueRef,
     time::{Duration, Time},
-    value::ValueRef,
 };
 
 use super::{

@@ -4,13 +4,15 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{ColumnType, Index, Schema, Table},
     error::ErrorCode,
     failure::Failure,
     message::{CatalogChange, TransactionState},
     operation::{Change, Operation as Wire},
-    schema::{ColumnType, Index, Schema, Table},
-    value::{Value, ValueRef},
+    row::{
+        collation::Collation,
+        value::{Value, ValueRef},
+    },
 };
 
 use super::{

@@ -14,7 +14,10 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     Durability,
-    constraint::Constraints,
+    catalog::{
+        constraint::Constraints,
+        schema::{Schema, Table},
+    },
     error::{ErrorClass, ErrorCode},
     failure::{Failure, TransactionToken},
     format::ClusterVersion,
@@ -22,9 +25,8 @@ use twofold_proto::{
     message::{self, Catalog, Status, TransactionState},
     operation::Operation,
     random::Random,
-    schema::{Schema, Table},
+    row::value::Value,
     time::{Duration, Time},
-    value::Value,
 };
 
 use super::{Context, Rows, Step, WINDOW, Workload, rows};

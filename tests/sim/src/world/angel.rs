@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     ids::{Endpoint, Epoch, Incarnation, WorkerId},
-    link::HelloReply,
-    links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    link::{
+        HelloReply,
+        links::{LinkEffect, LinkId, LinkInput, Linked, Links},
+    },
     machine::Machine,
     message::{GoneOrd, Kind, Life},
     time::Time,

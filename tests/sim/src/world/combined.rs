@@ -2,9 +2,11 @@
 
 use twofold_mgmnode::topology::HomeChange;
 use twofold_proto::{
-    direct::{Attempt, DirectRead, LocalWorkers},
     ids::WorkerId,
-    links::Linked,
+    link::{
+        direct::{Attempt, DirectRead, LocalWorkers},
+        links::Linked,
+    },
     machine::Machine,
     message::{Kind as MessageKind, Life},
     view::View,

@@ -7,8 +7,7 @@ use twofold_proto::{
     ids::TransactionId,
     link::Message,
     message::{self, Kind as K},
-    operation::OperationRef,
-    result::ResultRef,
+    operation::{OperationRef, result::ResultRef},
     view::View,
     wire::Reader,
 };

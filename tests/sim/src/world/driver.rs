@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use twofold_datanode::{node::Handoff, worker::WaitEdge};
 use twofold_proto::{
-    link::{FRAME_HEADER, FrameHeader, Hello, HelloReply},
-    links::{LinkEffect, LinkId, LinkInput},
-    route::{Progress, Route, WATCH_EVERY, Watch},
+    link::{
+        FRAME_HEADER, FrameHeader, Hello, HelloReply,
+        links::{LinkEffect, LinkId, LinkInput},
+        route::{Progress, Route, WATCH_EVERY, Watch},
+    },
     time::{Duration, Time},
 };
 

@@ -18,10 +18,12 @@ use twofold_mgmnode::{
 };
 use twofold_proto::{
     access::Grant,
-    direct::LocalWorkers,
     ids::WorkerId,
-    link::Hello,
-    links::{LinkEffect, LinkInput, Linked, Links},
+    link::{
+        Hello,
+        direct::LocalWorkers,
+        links::{LinkEffect, LinkInput, Linked, Links},
+    },
     machine::Machine,
     operation::OperationRef,
     time::Time,

@@ -36,10 +36,9 @@ use twofold_proto::{
     access::Grant,
     config::ClusterConfig,
     ids::{Incarnation, NodeId, PartitionId, ViewNumber},
-    links::LinkInput,
+    link::{links::LinkInput, route::Route},
     message::Life,
     random::Random,
-    route::Route,
     time::{Duration, Time},
 };
 

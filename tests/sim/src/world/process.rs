@@ -16,9 +16,8 @@ use twofold_mgmnode::{
 };
 use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
-    links::Links,
+    link::{links::Links, route::Routes},
     message::Life,
-    route::Routes,
     time::{Duration, Time},
 };
 

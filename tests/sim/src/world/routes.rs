@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     ids::NodeId,
-    route::{PROBE_TIMEOUT, RELAY_HANDICAP, Route},
+    link::route::{PROBE_TIMEOUT, RELAY_HANDICAP, Route},
     time::Duration,
 };
 

@@ -12,7 +12,7 @@ use twofold_datanode::{
     worker::Worker,
 };
 use twofold_proto::{
-    disk_table::DiskTableReport,
+    catalog::disk_table::DiskTableReport,
     ids::PartitionId,
     message::CatalogChange,
     time::{Duration, Time},

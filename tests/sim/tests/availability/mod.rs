@@ -4,14 +4,16 @@ use std::env;
 
 use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_proto::{
-    catalog_delta::CatalogDelta,
+    catalog::{
+        delta::CatalogDelta,
+        schema::{ColumnType, Schema},
+        sql_profile::SqlSettings,
+    },
     ids::Incarnation,
     message::CatalogChange,
     random::Random,
-    schema::{ColumnType, Schema},
-    sql_profile::SqlSettings,
+    row::value::ValueRef,
     time::Duration,
-    value::ValueRef,
     view::Leases,
 };
 use twofold_sim::{

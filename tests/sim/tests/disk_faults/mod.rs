@@ -4,14 +4,14 @@ use twofold_cluster_client::request::{Answer, Operations, Options, Request};
 use twofold_datanode::mutation::Mutation;
 use twofold_proto::{
     Durability,
+    catalog::schema::{ColumnType, Schema},
     format::ClusterVersion,
     ids::Incarnation,
     message::CatalogChange,
     operation::LockMode,
     random::Random,
-    schema::{ColumnType, Schema},
+    row::value::ValueRef,
     time::Duration,
-    value::ValueRef,
     view::MemberState,
 };
 use twofold_sim::{

@@ -1,11 +1,11 @@
 //! A conversation with the memcached frontend, without sockets.
 
-use twofold_apinode::memcached::{
+use twofold_client_driver::handle::Handle;
+use twofold_cluster_client::request::{Answer, Options, Request};
+use twofold_memcached::{
     Connection, Step,
     item::{self, Keyspace},
 };
-use twofold_client_driver::handle::Handle;
-use twofold_cluster_client::request::{Answer, Options, Request};
 use twofold_proto::{config::MemcachedPrefix, message::CatalogChange};
 
 use super::Fake;

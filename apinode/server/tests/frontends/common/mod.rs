@@ -15,8 +15,9 @@ use std::{
 };
 
 use tokio::{net::TcpListener, sync::mpsc};
-use twofold_apinode::memcached::item;
-use twofold_apinode_server::{access::Access, auth::Authenticator, memcached, sql, triggers::Triggers};
+use twofold_apinode_common::auth::{Authenticator, access::Access};
+use twofold_apinode_mysql::{self as sql, triggers::Triggers};
+use twofold_apinode_server::memcached;
 use twofold_client_driver::handle::{HandedOut, Handle, SharedTables, Submission};
 use twofold_cluster_client::{
     request::{
@@ -25,28 +26,30 @@ use twofold_cluster_client::{
     },
     tables::Tables,
 };
+use twofold_memcached::item;
 use twofold_proto::{
+    catalog::{
+        schema::{Column, Index, Schema, Table},
+        unique::{EntryChange, entry_changes, entry_text},
+    },
     config::{Address, ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate},
     failure::{Failure, TransactionToken},
     ids::{
         Endpoint, Epoch, Incarnation, IndexId, NodeId, PartitionId, TableId, TransactionId, Version,
         ViewNumber, WorkerId,
     },
-    index::encode_entry,
-    key::distribution_hash,
     message::{
         Catalog, CatalogChange, Coordinator, FailedBuild, FragmentReport, Outcome, Report, Status,
         TransactionState, WorkerReport,
     },
-    operation::{Operation, OperationKind, OperationRef},
-    result::{Refusal, ResultCode, ResultRef},
-    row::{RowRef, encode_row},
-    schema::{Column, Index, Schema, Table},
+    operation::{
+        Operation, OperationKind, OperationRef,
+        evaluate::{Action, CurrentRow, evaluate},
+        result::{Refusal, ResultCode, ResultRef},
+    },
+    row::{RowRef, encode_row, index::encode_entry, key::distribution_hash, value::Value},
     time::ClusterTime,
-    unique::{EntryChange, entry_changes, entry_text},
-    value::Value,
     view::{Member, MemberState, View},
     wire::Reader,
 };
@@ -163,11 +166,6 @@ impl Fake {
 
     pub fn faults(&self) -> Faults {
         self.faults.clone()
-    }
-
-    /// Where it is counted what is sent.
-    pub fn sent(&self) -> Arc<Mutex<Sent>> {
-        self.sent.clone()
     }
 
     /// Where it is counted what was answered and not written yet.

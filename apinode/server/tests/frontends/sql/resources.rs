@@ -5,10 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use twofold_apinode_server::{
-    auth::Authenticator,
-    sql::{Resources, Server, Spill},
-};
+use twofold_apinode_common::auth::Authenticator;
+use twofold_apinode_mysql::{Resources, Server, Spill};
 use twofold_expr::budget::STATEMENT_MIN;
 
 use super::{client, client_of, rows, serve_with};

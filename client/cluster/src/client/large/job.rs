@@ -3,15 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
-    constraint::CascadedRow,
+    catalog::{constraint::CascadedRow, schema::Schema},
     error::{Error, ErrorCode},
     failure::{Failure, TransactionToken},
     ids::{Epoch, TableId},
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::TransactionState,
-    operation::{OPERATION_BODY_MAX, OperationKind, OperationRef, Projection},
-    result::ResultCode,
-    schema::Schema,
+    operation::{OPERATION_BODY_MAX, OperationKind, OperationRef, Projection, result::ResultCode},
     time::{Duration, Time},
     wire::Reader,
 };

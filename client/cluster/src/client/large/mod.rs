@@ -1,4 +1,4 @@
-//! Requests that involve [large values](twofold_proto::large). See `docs/internals/large-values.md`.
+//! Requests that involve [large values](twofold_proto::row::large). See `docs/internals/large-values.md`.
 //!
 //! A request becomes a *job* if it is too large to send, or if a data node refuses it as `RowTooBig`. A job is an `async`
 //! procedure that completes the request by ordinary requests of its own. The client polls it when one of them is answered.
@@ -77,7 +77,7 @@ pub(super) struct Jobs {
 }
 
 /// Creates the evaluator for the expressions of one write.
-pub type Evaluator = fn() -> Box<dyn twofold_proto::evaluate::Expressions>;
+pub type Evaluator = fn() -> Box<dyn twofold_proto::operation::evaluate::Expressions>;
 
 impl Jobs {
     pub fn is_empty(&self) -> bool {

@@ -4,19 +4,22 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use twofold_proto::{
-    constraint::CheckState,
+    catalog::{constraint::CheckState, schema::Schema},
     error::{Error, ErrorCode},
-    evaluate::{Action, CurrentRow, evaluate, evaluate_with},
     failure::Failure,
     ids::{TableId, TableSet, Version},
-    large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     message::{CatalogChange, WhenLocked},
-    metadata_lock::{Binding, Intent, NameCheck},
-    operation::{BodyRef, OperationKind, OperationRef, Projection},
-    result::{Refusal, ResultCode, ResultRef, ReturnedRow},
-    row::RowRef,
-    schema::Schema,
+    operation::{
+        BodyRef, OperationKind, OperationRef, Projection,
+        evaluate::{Action, CurrentRow, evaluate, evaluate_with},
+        metadata_lock::{Binding, Intent, NameCheck},
+        result::{Refusal, ResultCode, ResultRef, ReturnedRow},
+    },
+    row::{
+        RowRef,
+        large::{PART_BYTES, REFERENCE_BYTES, Reference, STORED_ROW, parts_table},
+    },
     time::{ClusterTime, Duration},
     wire::{Malformed, Reader},
 };

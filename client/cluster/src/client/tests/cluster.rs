@@ -1,12 +1,10 @@
 //! Config, views, links, and changes of the catalog.
 
 use twofold_proto::{
+    catalog::{hidden::hidden_name, redefine::Redefinition, stored_program::ProgramChange},
     config::ManagementNodeConfig,
     format::{self, ClusterVersion},
-    hidden::hidden_name,
     message::{CatalogChange, CatalogConf, CatalogReq},
-    redefine::Redefinition,
-    stored_program::ProgramChange,
 };
 
 use super::{restarts::settle, *};

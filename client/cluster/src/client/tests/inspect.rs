@@ -1,7 +1,7 @@
 //! What workers are asked for people.
 
 use twofold_proto::{
-    disk_table::DiskTableReport,
+    catalog::disk_table::DiskTableReport,
     message::{FragmentReport, InspectConf, InspectReq, Report, Subject},
 };
 

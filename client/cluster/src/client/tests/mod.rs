@@ -15,6 +15,7 @@ mod sharing;
 mod transactions;
 
 use twofold_proto::{
+    catalog::schema::Table,
     config::{Address, ApiNodeConfig, DataNodeConfig, ManagementNodeConfig},
     failure::Failure,
     ids::{NodeId, PartitionId, TableId, ViewNumber, WorkerId},
@@ -22,7 +23,6 @@ use twofold_proto::{
     message::{IndependentWrite, Kind, StatusReq, TransactionReq, control, put_control, put_operation_ref},
     operation::{LockMode, OperationKind},
     placement::KeyHash,
-    schema::Table,
     view::{Member, MemberState},
     wire::{Reader, Writer},
 };
@@ -349,7 +349,7 @@ impl Net {
         use twofold_proto::message::{Status, StatusConf};
         self.tell(worker(node), Kind::StatusConf, |out| {
             put_control(out, &StatusConf { request, status: Status::Decided(Outcome::Committed(Epoch(9))) });
-            twofold_proto::reply::encode(results.iter().copied(), out);
+            twofold_proto::operation::reply::encode(results.iter().copied(), out);
         });
     }
 

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     message::{ScanConf, ScanReq},
-    result::{ResultCode, ResultHead, ReturnedRow},
+    operation::result::{ResultCode, ResultHead, ReturnedRow},
 };
 
 use super::*;

@@ -1,12 +1,12 @@
 //! Query scans: which worker is asked for what, and how streams are split.
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema},
     format,
     ids::IndexId,
-    index::EntryRange,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_ITEMS_MAX, QUERY_PROGRAM_BYTES_MAX},
     message::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
-    schema::{Column, ColumnType, Schema},
+    row::index::EntryRange,
 };
 
 use super::*;

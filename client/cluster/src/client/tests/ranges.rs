@@ -2,9 +2,9 @@
 
 use twofold_proto::{
     ids::{IndexId, TableId},
-    index::EntryRange,
     limits::ENTRY_BYTES_MAX,
     message::{RangeConf, RangeReq},
+    row::index::EntryRange,
 };
 
 use super::*;

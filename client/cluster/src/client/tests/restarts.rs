@@ -1,13 +1,15 @@
 //! Changes that wait for earlier commits, and writes that a system restart voids.
 
 use twofold_proto::{
-    catalog::{Purge, TableDef},
-    catalog_delta::CatalogDelta,
+    catalog::{
+        Purge, TableDef,
+        delta::CatalogDelta,
+        hidden::hidden_name,
+        redefine::Redefinition,
+        schema::{Column, ColumnType},
+    },
     format::ClusterVersion,
-    hidden::hidden_name,
     message::{CatalogChange, PinConf, PinReq, Pinned},
-    redefine::Redefinition,
-    schema::{Column, ColumnType},
 };
 
 use super::{

@@ -5,8 +5,10 @@ use twofold_proto::{
         BEGIN, COMMIT, Outcome, ROLLBACK, SERIALIZABLE, Status, StatusConf, TransactionConf, TransactionRef,
         TransactionState, UNDO, WhenLocked,
     },
-    metadata_lock::{Binding, MetadataRequest},
-    routine,
+    operation::{
+        metadata_lock::{Binding, MetadataRequest},
+        routine,
+    },
 };
 
 use super::*;

@@ -4,9 +4,9 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 
 use twofold_expr::program::Prepared;
 use twofold_proto::{
-    links::LinkId,
+    catalog::schema::Schema,
+    link::links::LinkId,
     message::{QueryReq, QueryTarget},
-    schema::Schema,
     time::{ClusterTime, Duration, Time},
 };
 

@@ -14,12 +14,12 @@ use twofold_expr::program::{
     tree::{Inner, Program},
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
     ids::PartitionId,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX},
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
-    schema::Schema,
     time::Time,
     wire::Malformed,
 };

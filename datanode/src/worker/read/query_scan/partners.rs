@@ -4,14 +4,16 @@ use std::{cell::RefCell, ops::Bound};
 
 use twofold_expr::program::Partners;
 use twofold_proto::{
-    evaluate::CurrentRow,
+    catalog::schema::{Index, Schema},
     ids::{PartitionId, TableId},
-    index::EntryRange,
-    key::{distribution_hash, encode_key},
-    row::RowRef,
-    schema::{Index, Schema},
+    operation::evaluate::CurrentRow,
+    row::{
+        RowRef,
+        index::EntryRange,
+        key::{distribution_hash, encode_key},
+        value::ValueRef,
+    },
     time::ClusterTime,
-    value::ValueRef,
     wire::Malformed,
 };
 use twofold_storage::{

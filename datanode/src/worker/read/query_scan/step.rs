@@ -11,14 +11,13 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     error::{Error, ErrorCode},
-    evaluate::CurrentRow,
     ids::PartitionId,
-    large::IN_PARTS,
     limits::{QUERY_EFFORT_MAX, QUERY_REPLY_BYTES},
     message::{QueryConf, QueryReq, StepSource},
-    row::RowRef,
-    schema::Schema,
+    operation::evaluate::CurrentRow,
+    row::{RowRef, large::IN_PARTS},
     search::Search,
     wire::{Malformed, Reader, Writer},
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     format::ClusterVersion,
     ids::{Endpoint, Epoch, PartitionId, WorkerId},
-    links::{LinkId, Links},
+    link::links::{LinkId, Links},
     message::{CloseOrd, Kind},
     view::MemberState,
 };

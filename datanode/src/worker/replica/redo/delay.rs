@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use twofold_proto::{
     ids::TransactionId,
-    links::LinkId,
+    link::links::LinkId,
     message::{Kind, LockOptions},
     time::{Duration, Time},
 };

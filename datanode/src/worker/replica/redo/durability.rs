@@ -3,7 +3,7 @@
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::Epoch,
-    links::LinkId,
+    link::links::LinkId,
     message::Kind,
     time::Duration,
     wire::{Malformed, Writer},

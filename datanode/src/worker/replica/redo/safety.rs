@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     format::ClusterVersion,
     ids::{Endpoint, Epoch, NodeId, WorkerId},
-    links::LinkId,
+    link::links::LinkId,
     message::Kind,
     wire::{Malformed, Writer},
 };

@@ -7,13 +7,14 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::Definitions,
+    catalog::{Definitions, schema::Schema},
     error::{Error, ErrorCode},
     ids::TableId,
-    key::key_text,
-    metadata_lock::{Binding, NameCheck},
-    operation::{OperationKind, OperationRef},
-    schema::Schema,
+    operation::{
+        OperationKind, OperationRef,
+        metadata_lock::{Binding, NameCheck},
+    },
+    row::key::key_text,
 };
 use twofold_storage::lock::LockKey;
 use twofold_storage::table_map::TableMap;

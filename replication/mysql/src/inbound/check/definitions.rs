@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_binlog::object::Kind;
 use twofold_cluster_client::tables::Tables;
-use twofold_proto::schema::Schema;
+use twofold_proto::catalog::schema::Schema;
 use twofold_sql_accounts::name::quoted;
 
 use super::{Findings, Level, Subject};

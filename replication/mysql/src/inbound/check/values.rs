@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_binlog::table::qualified;
-use twofold_proto::{limits::VALUE_BYTES_MAX, schema::Schema};
+use twofold_proto::{catalog::schema::Schema, limits::VALUE_BYTES_MAX};
 use twofold_sql_accounts::name::quoted;
 
 use super::{Findings, Level};

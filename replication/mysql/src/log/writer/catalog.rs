@@ -18,17 +18,18 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    catalog::{CatalogTable, Purpose},
-    catalog_delta::{CatalogDelta, TableEntry},
-    change::RowChange,
+    catalog::{
+        CatalogTable, Purpose,
+        delta::{CatalogDelta, TableEntry},
+        mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
+        replication::COUNTERS_TABLE,
+        schema::Table,
+        way_back::{Databases, WayBacks},
+    },
     ids::{Epoch, TableId},
     message::Catalog,
-    mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
-    replication::COUNTERS_TABLE,
-    row::RowRef,
-    schema::Table,
-    value::Value,
-    way_back::{Databases, WayBacks},
+    operation::change::RowChange,
+    row::{RowRef, value::Value},
 };
 use twofold_stream::{Position, rows};
 

@@ -11,10 +11,10 @@ use std::{
 use twofold_binlog::write::{Audience, definitions::alter_table};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    change::RowChange,
+    catalog::schema::{Schema, Table},
     ids::{Epoch, TableId},
-    schema::{Schema, Table},
-    value::{Value, ValueRef},
+    operation::change::RowChange,
+    row::value::{Value, ValueRef},
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_stream::{

@@ -2,10 +2,10 @@
 
 use sha2::{Digest as _, Sha256};
 use twofold_proto::{
-    collation::Collation,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
+    row::collation::Collation,
     wire::{Malformed, Reader, Writer},
 };
 

@@ -11,10 +11,10 @@ mod run;
 mod tests;
 
 use twofold_proto::{
-    collation::Collation,
     ids::TableId,
     message::Optimistic,
     operation::{LockMode, OperationKind},
+    row::collation::Collation,
 };
 
 pub use self::{

@@ -6,10 +6,9 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::{ColumnDef, schema::Schema},
     ids::TableId,
     operation::{LockMode, OperationKind},
-    schema::Schema,
     wire::Malformed,
 };
 

@@ -6,18 +6,17 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::{ColumnDef, schema::ColumnType},
     error::{Error, ErrorCode},
-    key::encode_key,
     message::Optimistic,
-    metadata_lock::{Binding, Intent, MetadataRequest},
-    operation::{Change, Columns, LockMode, Operation, OperationKind},
+    operation::{
+        Change, Columns, LockMode, Operation, OperationKind,
+        metadata_lock::{Binding, Intent, MetadataRequest},
+        result::{ResultCode, ResultRef},
+        routine::Writes,
+    },
     placement::KeyHash,
-    result::{ResultCode, ResultRef},
-    routine::Writes,
-    row::encode_row,
-    schema::ColumnType,
-    value::Value,
+    row::{encode_row, key::encode_key, value::Value},
     wire::{Malformed, Reader},
 };
 

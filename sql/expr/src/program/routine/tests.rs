@@ -1,11 +1,13 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Schema, Table},
     error::{Error, ErrorCode},
-    metadata_lock::{Binding, MetadataRequest},
-    result::{ResultCode, ResultHead},
-    routine::RoutineResult,
-    schema::{Column, ColumnType, Schema, Table},
+    operation::{
+        metadata_lock::{Binding, MetadataRequest},
+        result::{ResultCode, ResultHead},
+        routine::RoutineResult,
+    },
 };
 
 use super::*;

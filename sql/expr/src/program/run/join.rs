@@ -7,10 +7,9 @@
 use std::mem::take;
 
 use twofold_proto::{
+    catalog::schema::ColumnType,
     limits::ENTRY_BYTES_MAX,
-    row::RowRef,
-    schema::ColumnType,
-    value::ValueRef,
+    row::{RowRef, value::ValueRef},
     wire::{Malformed, Reader, Writer},
 };
 

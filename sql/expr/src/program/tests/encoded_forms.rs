@@ -1,7 +1,7 @@
 //! Strengths and newer calls have no tags of their own. Each test spells out the form that is stored and sent instead.
 
 use twofold_proto::{
-    stored_program::{ProgramKey, ProgramKind},
+    catalog::stored_program::{ProgramKey, ProgramKind},
     wire::Reader,
 };
 

@@ -5,11 +5,9 @@ mod writes;
 
 use proptest::prelude::*;
 use twofold_proto::{
-    collation::Collation,
+    catalog::schema::{Column, Index, Schema, Table},
     ids::{IndexId, TableId},
-    row::{RowRef, encode_row},
-    schema::{Column, Index, Schema, Table},
-    value::ValueRef,
+    row::{RowRef, collation::Collation, encode_row, value::ValueRef},
     wire::Malformed,
 };
 

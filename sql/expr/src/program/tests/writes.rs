@@ -1,6 +1,6 @@
 //! The expressions that a write carries.
 
-use twofold_proto::{evaluate::Expressions, format::ClusterVersion, value::Value};
+use twofold_proto::{format::ClusterVersion, operation::evaluate::Expressions, row::value::Value};
 
 use super::*;
 

@@ -17,11 +17,10 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Schema, Table},
     error::{ErrorClass, ErrorCode},
     operation::{Change, Operation, OperationKind},
-    row::encode_row,
-    schema::{Column, ColumnType, Index, Schema, Table},
-    value::ValueRef,
+    row::{encode_row, value::ValueRef},
 };
 
 use super::{

@@ -17,12 +17,14 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    collation::Collation,
-    index::EntryRange,
-    key::{encode_key, hash_distribution_key},
+    catalog::schema::Schema,
     random::Random,
-    schema::Schema,
-    value::ValueRef,
+    row::{
+        collation::Collation,
+        index::EntryRange,
+        key::{encode_key, hash_distribution_key},
+        value::ValueRef,
+    },
 };
 
 use super::{ALL_ROWS, STABLE_ROWS, Tables, children_of, value_of};

@@ -9,15 +9,15 @@ mod read;
 
 use twofold_cluster_client::request::{Answer, Isolation, Request, Scope};
 use twofold_proto::{
+    catalog::schema::{Column, ColumnType, Index, Table},
     config::{ClusterConfig, DEFAULT_SNAPSHOT_MEMORY},
     error::{ErrorClass, ErrorCode},
     failure::Failure,
     ids::TableSet,
     message::CatalogChange,
     operation::{Change, Operation},
-    schema::{Column, ColumnType, Index, Table},
+    row::value::ValueRef,
     time::{Duration, Time},
-    value::ValueRef,
     view::Member,
 };
 

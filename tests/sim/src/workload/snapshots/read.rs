@@ -18,14 +18,12 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
+    catalog::schema::Schema,
     failure::Failure,
     ids::{Epoch, IndexId},
-    index::EntryRange,
-    key::encode_key,
     operation::LockMode,
     random::Random,
-    schema::Schema,
-    value::ValueRef,
+    row::{index::EntryRange, key::encode_key, value::ValueRef},
 };
 
 use super::{NOTES, OPENING, ROWS, TABLES, UNIT, Waits, check::Seen};

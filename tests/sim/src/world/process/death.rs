@@ -4,7 +4,7 @@ use twofold_datanode::{
     disk::{Request, row_file_number},
     worker::Counters,
 };
-use twofold_proto::{links::LinkId, time::Duration};
+use twofold_proto::{link::links::LinkId, time::Duration};
 
 use crate::world::{Event, MachineId, World, driver::Driver, machine::Actor};
 
