@@ -114,14 +114,7 @@ pub enum Word {
     /// That step waits for this epoch to become durable.
     Expedite(Epoch),
     /// The answer to [`ToWorker::Measure`].
-    Usage(Usage),
-}
-
-/// What a worker tells its node beyond a [`Word`], which is a released type.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Signal {
-    /// Replaces [`Word::Usage`].
-    Measured(Usage, Load),
+    Usage(Usage, Load),
     /// Whether it can do with long epochs.
     Idle(bool),
 }

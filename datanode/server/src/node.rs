@@ -6,7 +6,7 @@ use rustix::fs::statvfs;
 use tokio::{sync::mpsc, task::spawn_local, time};
 use twofold_datanode::{
     disk::{self, Disk, FromDisk, FromRowFiles},
-    local::{FromWorker, Signal, ToWorker, Word},
+    local::{FromWorker, ToWorker, Word},
     node::{self, Event, Handoff, Node, Settings},
     worker::{self, Worker},
 };
@@ -57,7 +57,6 @@ const WALL_CLOCK_EVERY: Duration = Duration::from_secs(1);
 )]
 enum ToNode {
     Worker(FromWorker),
-    Signal(WorkerId, Signal),
     Disk(disk::Word),
     WallClock(u64),
     Stop,
@@ -235,8 +234,8 @@ fn start(
                 _ = to_worker.send(WorkerMessage::Node(message, None));
             });
             pulse.attach();
-            let owner = WorkerOwner { id: own.worker, node, disk, rows, pulse };
-            let worker = Worker::new(config, own, incarnation, memory).with_signals().with_node_epoch(epoch);
+            let owner = WorkerOwner { node, disk, rows, pulse };
+            let worker = Worker::new(config, own, incarnation, memory).with_node_epoch(epoch);
             let driver = Driver::new(worker, owner, mailbox, directory, metrics);
             match latches {
                 Some(latches) => driver.with_latch(latches.of(own.worker)).run(),
@@ -355,14 +354,6 @@ impl Owner<Node> for NodeOwner {
             ToNode::Disk(word) => node::Input::Disk(word),
             ToNode::WallClock(millis) => node::Input::WallClock(millis),
             ToNode::Stop => node::Input::Stop { graceful: true },
-            ToNode::Signal(..) => unreachable!("`deliver` handles a signal"),
-        }
-    }
-
-    fn deliver(message: ToNode, node: &mut Node, now: Time, effects: &mut Vec<node::Effect>) {
-        match message {
-            ToNode::Signal(worker, signal) => node.on_signal(now, worker, signal, effects),
-            message => node.step(now, Self::input(message), effects),
         }
     }
 
@@ -454,7 +445,6 @@ enum WorkerMessage {
 }
 
 struct WorkerOwner {
-    id: WorkerId,
     node: Mailbox<ToNode>,
     disk: DiskMailbox,
     rows: RowReader,
@@ -484,11 +474,8 @@ impl Owner<Worker> for WorkerOwner {
     }
 
     #[inline]
-    fn stepped(&mut self, worker: &mut Worker) {
+    fn stepped(&mut self, _: &mut Worker) {
         self.pulse.beat();
-        while let Some(signal) = worker.take_signal() {
-            _ = self.node.send(ToNode::Signal(self.id, signal));
-        }
     }
 
     fn effect(&mut self, effect: worker::Effect) {

@@ -55,7 +55,7 @@ use self::{
 };
 use crate::{
     disk::ToDisk,
-    local::{FromWorker, Signal, ToWorker, Word},
+    local::{FromWorker, ToWorker, Word},
 };
 pub use handoff::Handoff;
 
@@ -335,17 +335,6 @@ impl Node {
         effects.push(Effect::Event(Event::Waits { view: self.view.number, up }));
     }
 
-    /// Like a step with [`Input::Worker`].
-    pub fn on_signal(&mut self, now: Time, worker: WorkerId, signal: Signal, effects: &mut Vec<Effect>) {
-        match signal {
-            _ if self.has_ended() => {}
-            Signal::Measured(usage, load) => self.on_measured(usage, Some(load), effects),
-            Signal::Idle(is_idle) => self.workers.set_idle(worker, is_idle),
-        }
-        self.resume_pace(now);
-        self.news = true;
-    }
-
     fn on_worker(&mut self, now: Time, FromWorker { worker, word }: FromWorker, effects: &mut Vec<Effect>) {
         match word {
             Word::View(view) => self.learn(now, view, effects),
@@ -369,7 +358,11 @@ impl Node {
             Word::Done(view, epoch) if view == self.view.number => self.workers.is_done(worker, epoch),
             Word::Step(view, awaiting) if view == self.view.number => self.workers.awaits(worker, awaiting),
             Word::Expedite(epoch) => self.expedite(epoch),
-            Word::Usage(usage) => self.on_measured(usage, None, effects),
+            Word::Usage(usage, load) => self.on_measured(usage, &load, effects),
+            Word::Idle(is_idle) => {
+                self.workers.set_idle(worker, is_idle);
+                self.resume_pace(now);
+            }
             // Of an older view: the worker says it again under this one.
             Word::Copied(..) | Word::Counts(..) | Word::Done(..) | Word::Entered(..) | Word::Step(..) => {}
             Word::Alive(question) => self.workers.answered(worker, question),

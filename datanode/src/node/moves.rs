@@ -65,10 +65,8 @@ impl Node {
         }
     }
 
-    pub(super) fn on_measured(&mut self, usage: Usage, load: Option<Load>, effects: &mut Vec<Effect>) {
-        if let Some(load) = load {
-            self.moves.load.get_or_insert_default().add(&load);
-        }
+    pub(super) fn on_measured(&mut self, usage: Usage, load: &Load, effects: &mut Vec<Effect>) {
+        self.moves.load.get_or_insert_default().add(load);
         self.moves.measured.push(usage);
         if self.moves.measured.len() < self.workers.count().into() {
             return;

@@ -325,24 +325,11 @@ impl Worker {
 }
 
 impl Worker {
-    /// The same worker for a driver that calls [`Worker::take_signal`].
-    #[must_use]
-    pub fn with_signals(mut self) -> Worker {
-        self.cx.signals = Some(Default::default());
-        self
-    }
-
     /// The same worker, sharing its epoch with the other workers of its node. Snapshots rely on that to show commits in their order.
     #[must_use]
     pub fn with_node_epoch(mut self, epoch: Arc<dyn NodeEpoch>) -> Worker {
         self.cx.commit_order = CommitOrder::new(epoch);
         self
-    }
-
-    /// What the driver must deliver to [`Node::on_signal`](crate::node::Node::on_signal) after the effects of a step, through the same queue.
-    #[inline]
-    pub fn take_signal(&mut self) -> Option<crate::local::Signal> {
-        self.cx.signals.as_mut()?.pop_front()
     }
 
     /// Like a step with [`ToWorker::Catalog`], without a comparison of every table.

@@ -1,4 +1,4 @@
-//! The clauses of a bound statement that the released types have no place for.
+//! What the binder learns about a statement as a whole, and the conditions that it puts on written rows.
 
 use std::{rc::Rc, time::Duration};
 
@@ -19,10 +19,6 @@ use super::{Binder, expressions::variable_copies::VariableCopies};
 /// What the executor needs besides a [`Statement`](super::tree::Statement).
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
-    /// Whether INSERT … ON DUPLICATE KEY UPDATE has IGNORE.
-    pub ignores: bool,
-    /// Whether the last value in each row of an INSERT is the row's [expiry time](crate::row_expiry).
-    pub sets_expiry: bool,
     /// Whether it only evaluates expressions: SET, DO, the arguments of CALL, or a condition or value in a stored program.
     pub is_evaluation: bool,
     /// Whether its subqueries read as with FOR SHARE.

@@ -122,7 +122,7 @@ impl Statement {
     /// Whether it is a write with IGNORE.
     pub fn has_ignore(&self) -> bool {
         match self {
-            Statement::Insert(insert) => insert.conflict == Conflict::Ignore,
+            Statement::Insert(insert) => insert.conflict == Conflict::Ignore || insert.ignores_updates,
             Statement::Update(update) => update.ignore,
             Statement::Delete(delete) => delete.ignore,
             Statement::Modify(modify) => modify.ignore,

@@ -272,7 +272,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         for given in source.listed.iter().map(Cow::Borrowed).chain(insert.more.iter().map(Cow::Owned)) {
             number += 1;
             if number > source.listed.len()
-                && given.len() != insert.columns.len() + usize::from(self.env.extras.sets_expiry)
+                && given.len() != insert.columns.len() + usize::from(self.insert.sets_expiry)
             {
                 return Err(value_count(number));
             }
@@ -333,7 +333,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             && let Some(error) =
                 Box::pin(self.env.check_violation(table, &rows::datums(table, &values))).await?
         {
-            if insert.conflict != Conflict::Ignore && !self.env.extras.ignores {
+            if insert.conflict != Conflict::Ignore && !self.insert.ignores_updates {
                 return Err(error);
             }
             self.tally.skip(id, &error);
@@ -342,7 +342,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         }
         let row = NewRow { values: &values, carried, id, key_is_generated, number };
         let expiry = match carried {
-            [Some(value)] if self.env.extras.sets_expiry => row_expiry::from_value(value, number)?,
+            [Some(value)] if self.insert.sets_expiry => row_expiry::from_value(value, number)?,
             _ => None,
         };
         // The blind write of INSERT IGNORE would give its expiry time to an existing row.
@@ -616,7 +616,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
     fn reads_conflicts(&self) -> bool {
         let extras = &self.env.extras;
         matches!(self.insert.conflict, Conflict::Update(_))
-            && (extras.ignores || extras.row_checks.is_some() || !self.query.upsert_inputs.is_empty())
+            && (self.insert.ignores_updates
+                || extras.row_checks.is_some()
+                || !self.query.upsert_inputs.is_empty())
     }
 
     /// Runs the subqueries of ON DUPLICATE KEY UPDATE that read the existing row or the new one.
@@ -636,7 +638,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
     ///
     /// IGNORE skips a row that would be a duplicate or violate a constraint. It neither undoes a trigger's writes nor skips its errors.
     async fn read_and_write(&mut self, new: &NewRow<'_>) -> Result<(RowId, Effect), SqlError> {
-        let (NewRow { values, id, key_is_generated, .. }, ignores) = (*new, self.env.extras.ignores);
+        let (NewRow { values, id, key_is_generated, .. }, ignores) = (*new, self.insert.ignores_updates);
         let entered = ignores.then(|| self.env.backend.enter());
         let placed = self.env.insert_among(self.insert, values, key_is_generated).await;
         if let Some(entered) = entered {
@@ -677,7 +679,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             false => Some(Box::pin(self.run_upsert_subqueries(&[&row[..], &new].concat())).await?),
         };
         let is_plain = !(table.triggers.watch(TriggerEvent::Update)
-            || self.env.extras.ignores
+            || self.insert.ignores_updates
             || self.env.extras.row_checks.is_some()
             || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value)));
         let values = if is_plain {

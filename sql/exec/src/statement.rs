@@ -182,7 +182,7 @@ pub async fn execute(
         statement => (statement, None),
     };
     context.strict.set(!matches!(statement, Statement::Select(_)) && is_dry.is_none());
-    let has_ignore = statement.has_ignore() || compiled.extras.ignores;
+    let has_ignore = statement.has_ignore();
     let is_lenient = !context.sql_mode.has(SqlMode::STRICT);
     context.ignore.set(has_ignore || is_lenient && context.strict.get());
     context

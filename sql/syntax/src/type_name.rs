@@ -71,6 +71,11 @@ impl TypeName {
         }
     }
 
+    /// Whether it is a CHAR or BINARY of more than 255 characters.
+    pub fn exceeds_fixed_length(&self) -> bool {
+        matches!(self.sql_type(""), Ok(SqlType::Char(256..) | SqlType::Binary(256..)))
+    }
+
     /// Whether it implies NOT NULL, AUTO_INCREMENT and UNIQUE.
     pub fn is_serial(&self) -> bool {
         self.name == "serial"

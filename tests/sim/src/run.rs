@@ -29,9 +29,7 @@ use crate::{
     inquiry::{self, Inquiry},
     redis::{self, Redis},
     resize::Resizer,
-    scenario::{
-        CLOCKS_AHEAD, FAULTS_MIN, FEATURE_SEEDS, Profile, Scenario, has_relays, has_restricted_clients,
-    },
+    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, has_relays, has_restricted_clients},
     sql::{self, Sql},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry, rows},
@@ -153,7 +151,6 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     world.grant = has_restricted_clients(scenario.seed).then(|| {
         Grant { name: "app".into(), scope: Scope::parse("write twofold").expect("it is valid") }.into()
     });
-    world.has_signals = FEATURE_SEEDS.contains(&scenario.seed);
     if scenario.has_combined_nodes() {
         world.has_heartbeats = true;
         // The first node of each group, while there are clients. The last of several clients stays separate.

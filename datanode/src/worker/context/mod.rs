@@ -51,7 +51,7 @@ use super::{
     tasks::Task,
     upkeep::Tables,
 };
-use crate::local::{FromWorker, Signal, Word};
+use crate::local::{FromWorker, Word};
 
 /// The surroundings of a worker's parts: plain values, and services that keep their own fields private.
 #[derive(Debug)]
@@ -75,8 +75,7 @@ pub(super) struct Context {
     /// Empty between steps.
     pub tasks: VecDeque<Task>,
     pub effects: Vec<Effect>,
-    /// `None` unless the driver takes them.
-    pub signals: Option<VecDeque<Signal>>,
+
     pub counters: Counters,
     /// Reads without a snapshot that it has answered as a backup.
     pub nearby_reads: u64,
@@ -131,7 +130,6 @@ impl Context {
             direct: DirectReply::default(),
             tasks: VecDeque::new(),
             effects: Vec::new(),
-            signals: None,
             counters: Counters::default(),
             nearby_reads: 0,
             expressions: RowExpressions::default(),

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    local::{IDLE_EPOCH, Signal},
+    local::{IDLE_EPOCH, Word},
     worker::{Worker, context::Context},
 };
 
@@ -101,11 +101,9 @@ impl Worker {
             self.idleness.requests = 0;
         }
         let is_idle = self.cx.now.since(self.idleness.active_at) >= IDLE_AFTER;
-        if let Some(signals) = &mut self.cx.signals
-            && std::mem::replace(&mut self.idleness.is_idle, is_idle) != is_idle
-        {
+        if std::mem::replace(&mut self.idleness.is_idle, is_idle) != is_idle {
             self.idleness.periods += u64::from(is_idle);
-            signals.push_back(Signal::Idle(is_idle));
+            self.cx.tell_node(Word::Idle(is_idle));
         }
     }
 }

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    local::{Signal, Word},
+    local::Word,
     worker::{context::Context, replica::Redo},
 };
 
@@ -68,8 +68,8 @@ impl Measuring {
                 (u128::from(index_bytes) * u128::from(size.rows.min(rows)) / u128::from(rows.max(1))) as u64;
         }
         let usage = Usage { used_bytes: cx.store.resident_bytes(), partitions: sizes };
-        let Some(signals) = &mut cx.signals else { return cx.tell_node(Word::Usage(usage)) };
+
         let load = cx.sampler.load(cx.now, |table, key| Some(key_text(cx.tables.get(table)?, key)));
-        signals.push_back(Signal::Measured(usage, Load { data_memory: cx.store.data_memory(), ..load }));
+        cx.tell_node(Word::Usage(usage, Load { data_memory: cx.store.data_memory(), ..load }));
     }
 }

@@ -9,7 +9,7 @@ use twofold_sql_syntax::{
     show::Subject,
 };
 
-use crate::Binder;
+use crate::{Binder, definitions::column_def::invalid_default};
 
 /// The errors that MySQL finds while it parses a statement, and so before the implicit commit.
 const PARSER_ERRORS: &[u16] = &[
@@ -20,12 +20,10 @@ const PARSER_ERRORS: &[u16] = &[
 fn is_from_parser(parsed: &Parsed, error: &SqlError) -> bool {
     // The limit of CHAR is fixed, whereas that of VARCHAR depends on the table's character set.
     PARSER_ERRORS.contains(&error.number())
-        || error.code == codes::COLUMN_TOO_LONG
-            && error.text.ends_with("(max = 255); use BLOB or TEXT instead")
-        || error.code == codes::INVALID_DEFAULT
-            && defined_columns(parsed).into_iter().any(|column| {
-                error.text.ends_with(&format!(" '{}'", column.name)) && has_misplaced_default(column)
-            })
+        || defined_columns(parsed).into_iter().any(|column| {
+            error.code == codes::COLUMN_TOO_LONG && column.type_name.exceeds_fixed_length()
+                || has_misplaced_default(column) && *error == invalid_default(&column.name)
+        })
 }
 
 fn defined_columns(parsed: &Parsed) -> Vec<&ColumnDef> {

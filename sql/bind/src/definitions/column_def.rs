@@ -218,7 +218,7 @@ impl Binder<'_> {
             _ => expression = text,
         }
         if declared.auto_increment && (column.default.is_some() || expression.is_some()) {
-            return Err(invalid_default(column));
+            return Err(invalid_default(&column.name));
         }
         // Only a column that is native to another frontend lacks a declared type, which the flag of the default needs.
         if declared.default_now && column.declared_type == DeclaredType::Native {
@@ -236,7 +236,7 @@ impl Binder<'_> {
         column: &ColumnDef,
         sql_type: SqlType,
     ) -> Result<Option<Value>, SqlError> {
-        let invalid = || invalid_default(column);
+        let invalid = || invalid_default(&column.name);
         // The time and the session's variables are bound as constants, but a default must not freeze them.
         let was_volatile = self.volatile.replace(false);
         let bound = self.expr(expr, &Names::none("field list"))?;
@@ -276,8 +276,8 @@ fn not_with_generated(clause: &str) -> SqlError {
     SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of {clause} and generated column"))
 }
 
-fn invalid_default(column: &ColumnDef) -> SqlError {
-    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
+pub(crate) fn invalid_default(column: &str) -> SqlError {
+    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{column}'"))
 }
 
 fn charset_clauses(definition: &ast::ColumnDef, is_national: bool) -> CharsetClauses {
@@ -321,7 +321,7 @@ fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
 pub fn check_values(columns: &[ColumnDef]) -> Result<(), SqlError> {
     for column in columns {
         if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
-            return Err(invalid_default(column));
+            return Err(invalid_default(&column.name));
         }
         let mut known = BTreeMap::new();
         for member in column.members() {

@@ -36,7 +36,7 @@ pub(crate) fn document(expr: Expr, index: usize, function: &str) -> Expr {
     if matches!(expr.bound_type(), SqlType::Json | SqlType::Null) {
         return expr;
     }
-    let place = [Datum::Int(index as i64 + 1), function.trim_start_matches("+ ").into()];
+    let place = [Datum::Int(index as i64 + 1), function.into()];
     Expr::Call(Function::JsonOfText, [expr].into_iter().chain(place.iter().map(constant)).collect())
 }
 

@@ -102,7 +102,7 @@ impl Binder<'_> {
             Statement::Insert(insert) => {
                 let types = insert.columns.iter().map(|column| insert.table.sql_type(*column));
                 let types: Vec<SqlType> =
-                    types.chain(self.extras.borrow().sets_expiry.then_some(SqlType::BIGINT)).collect();
+                    types.chain(insert.sets_expiry.then_some(SqlType::BIGINT)).collect();
                 let frame = Frame { given: std::mem::take(&mut insert.given).into(), ..Frame::default() };
                 self.convert_new_rows(&insert.table, &mut insert.source, &types, &frame);
                 insert.given = frame.given.take();

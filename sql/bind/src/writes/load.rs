@@ -135,6 +135,8 @@ impl Binder<'_> {
                 more: PlainRows::default(),
                 conflict,
                 given: Vec::new(),
+                ignores_updates: false,
+                sets_expiry: false,
             },
         };
         self.loader.replace(Some(Box::new(loader)));

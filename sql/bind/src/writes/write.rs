@@ -60,6 +60,10 @@ pub struct Insert {
     pub conflict: Conflict,
     /// What is known before it runs.
     pub given: Vec<Given>,
+    /// Whether it has both IGNORE and ON DUPLICATE KEY UPDATE.
+    pub ignores_updates: bool,
+    /// Whether the last value in each row is the row's [expiry time](crate::row_expiry).
+    pub sets_expiry: bool,
 }
 
 impl Insert {
@@ -152,7 +156,7 @@ impl Binder<'_> {
             sets_expiry && (self.parsed.locals.is_some() || !updates.is_empty()),
             "_expiry_ms in a stored program, or with ON DUPLICATE KEY UPDATE",
         )])?;
-        self.extras.borrow_mut().sets_expiry = sets_expiry;
+
         let (columns, mut source) = match &insert.source {
             ast::NewRows::Query(source) => {
                 let named: Result<Vec<usize>, SqlError> =
@@ -213,7 +217,6 @@ impl Binder<'_> {
                 return Err(SqlError::new(codes::SYNTAX, "REPLACE does not take ON DUPLICATE KEY UPDATE"));
             }
             (list, false, _) => {
-                self.extras.borrow_mut().ignores = *ignores;
                 Conflict::Update(self.upsert(&table, list, with_new_row, &mut source, &frame)?)
             }
         };
@@ -228,7 +231,17 @@ impl Binder<'_> {
             self.require_reading(&name, &table, values)?;
         }
         let (given, more) = (frame.given.take(), insert.more.clone());
-        Ok(Statement::Insert(Box::new(Insert { columns, source, more, conflict, given, table })))
+        let ignores_updates = *ignores && !updates.is_empty();
+        Ok(Statement::Insert(Box::new(Insert {
+            columns,
+            source,
+            more,
+            conflict,
+            given,
+            table,
+            ignores_updates,
+            sets_expiry,
+        })))
     }
 
     fn source(&self, query: &ast::Query, names: &Names<'_>) -> Result<NewRows, SqlError> {

@@ -1,5 +1,5 @@
-//! Built-in functions that are declared by a [`NamedFunction`] and called by [`Expr::Named`]. New functions go here, because the
-//! released enum [`Function`] cannot grow.
+//! Built-in functions that are declared by a [`NamedFunction`] and called by [`Expr::Named`]. They have a fixed
+//! result type, and no variant of [`Function`].
 
 use super::{
     Context, Function, convert, declaration,

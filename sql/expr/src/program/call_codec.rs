@@ -4,6 +4,8 @@
 //! name, and the name, user and host of a calling view. Only a stored function has a database. The name of a function that SQL cannot
 //! call by that name alone begins with [`SIGN`].
 
+use std::borrow::Cow;
+
 use twofold_proto::catalog::{
     DeclaredType,
     stored_program::{ProgramKey, ProgramKind},
@@ -54,7 +56,9 @@ pub(crate) fn flattened(call: &Expr) -> Vec<Expr> {
             Callee::Stored(key) => {
                 with_head(call.returns, &key.database, &key.name, call.view.as_ref(), arguments)
             }
-            Callee::UserLock(function) => with_head(call.returns, "", function.name(), None, arguments),
+            Callee::UserLock(function) => {
+                with_head(call.returns, "", &encoded_name(*function), None, arguments)
+            }
         },
         Expr::Declared(value, declaration) => {
             let declared =
@@ -87,7 +91,7 @@ pub(crate) fn restored(mut values: Vec<Expr>) -> Expr {
             let declaration = Declaration { sql_type: returns, declared_type: DeclaredType::named(&text) };
             return Expr::Declared(Box::new(arguments.swap_remove(0)), Box::new(declaration));
         }
-        if let Some(function) = Function::from_name(&name) {
+        if let Some(function) = decoded_name(&name) {
             return Expr::Awaited(
                 Box::new(Awaited { callee: Callee::UserLock(function), returns, view }),
                 arguments,
@@ -100,6 +104,16 @@ pub(crate) fn restored(mut values: Vec<Expr>) -> Expr {
 /// The size of the constants before a function's arguments, if each takes `unit` bytes besides its text.
 pub(super) fn head_bytes(function: &NamedFunction, unit: u64) -> u64 {
     FIRST_ARGUMENT as u64 * unit + (sign(function).len() + function.name().len()) as u64
+}
+
+/// How programs name a function.
+pub(super) fn encoded_name(function: Function) -> Cow<'static, str> {
+    if function.is_internal() { [SIGN, function.name()].concat().into() } else { function.name().into() }
+}
+
+/// Reverses [`encoded_name`].
+pub(super) fn decoded_name(name: &str) -> Option<Function> {
+    name.strip_prefix(SIGN).map_or_else(|| Function::from_name(name), |name| Function::find(name, true))
 }
 
 fn sign(function: &NamedFunction) -> &'static str {

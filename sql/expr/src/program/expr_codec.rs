@@ -328,7 +328,7 @@ pub(super) fn put_expr(expr: &Expr, out: &mut Vec<u8>) {
         }
         Expr::Call(function, arguments) => {
             start(CALL, &[]);
-            put_bytes(function.name().as_bytes(), out);
+            put_bytes(super::call_codec::encoded_name(*function).as_bytes(), out);
             put_exprs(arguments, out);
         }
         Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..) => {
@@ -387,8 +387,8 @@ pub(super) fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Expr
         ),
         CAST => Expr::Cast(boxed(reader)?, read_type(reader)?),
         CALL => {
-            let function =
-                Function::from_name(read_text(reader)?).ok_or(Malformed("program: unknown function"))?;
+            let function = super::call_codec::decoded_name(read_text(reader)?)
+                .ok_or(Malformed("program: unknown function"))?;
             let arguments = read_list(reader, child)?;
             if function == Function::Stored {
                 call_codec::restored(arguments)

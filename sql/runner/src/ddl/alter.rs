@@ -291,9 +291,10 @@ impl Runner {
             self.check_restart()?;
         }
         let names = tables.iter().map(|change| &change.new.name).chain(views.iter().map(|view| &view.name));
-        let names: Vec<String> = names.cloned().collect();
+        let is_vacated = |name: &&String| tables.iter().any(|change| change.old.name == **name);
+        let names: Vec<String> = names.filter(|name| !is_vacated(name)).cloned().collect();
         changed(self.handle(), CatalogChange::Redefine { tables, views }).await.map_err(|error| {
-            match names.iter().find(|name| error.text.contains(&format!("`{name}`"))) {
+            match names.iter().find(|name| names.len() == 1 || self.handle().tables().table(name).is_ok()) {
                 Some(name) if error.code == ErrorCode::TableExists => {
                     table_exists(&TableName::from_catalog(name))
                 }

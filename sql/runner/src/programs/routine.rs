@@ -211,7 +211,7 @@ impl Translator<'_> {
         if statement.program_tables.is_some()
             || extras.row_checks.is_some()
             || extras.is_evaluation
-            || extras.ignores
+            || matches!(&**statement, Statement::Insert(insert) if insert.ignores_updates)
             || extras.has_variable_hints
         {
             return None;

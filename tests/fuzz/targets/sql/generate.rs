@@ -26,7 +26,8 @@ fn calls() -> Vec<String> {
     let mut calls = Vec::new();
     for function in twofold_expr::expression::Function::ALL {
         let (name, (least, most)) = (function.name(), function.arguments());
-        let counts = (least..=most.min(least + 2)).filter(|_| name.starts_with(char::is_alphabetic));
+        let counts = (least..=most.min(least + 2))
+            .filter(|_| !function.is_internal() && name.starts_with(char::is_alphabetic));
         calls.extend(counts.map(|count| call(name, count)));
     }
     for function in

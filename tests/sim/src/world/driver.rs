@@ -429,7 +429,7 @@ impl World {
                     self.post_to(id, 1 + usize::from(worker), Message::Handoff(handoff));
                 }
                 Effect::FromWorker(word) => self.post_to(id, 0, Message::FromWorker(word)),
-                Effect::Signal(worker, signal) => self.post_to(id, 0, Message::Signal(worker, signal)),
+
                 Effect::FromDisk(word) => self.post_to(id, 0, Message::FromDisk(word)),
                 Effect::ToDisk(message) => {
                     let disk = 1 + usize::from(self.processes[id.process].workers);

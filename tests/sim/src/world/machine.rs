@@ -8,7 +8,7 @@ use twofold_cluster_client::{
 };
 use twofold_datanode::{
     disk::{self, Answer as FileAnswer, Disk, Fault, Lane, Request as FileRequest, ToDisk},
-    local::{FromWorker, Signal, ToWorker},
+    local::{FromWorker, ToWorker},
     node::{self, Handoff, Node},
     worker::{self, Worker},
 };
@@ -60,8 +60,6 @@ pub enum Message {
     Handoff(Handoff),
     /// To a node from its worker.
     FromWorker(FromWorker),
-    /// Likewise.
-    Signal(WorkerId, Signal),
     /// To a disk from its node or a worker.
     ToDisk(ToDisk),
     /// To a node from its disk.
@@ -111,8 +109,6 @@ pub enum Effect {
     Handoff(Handoff),
     /// Of a worker: tell the node.
     FromWorker(FromWorker),
-    /// Likewise.
-    Signal(WorkerId, Signal),
     /// Of a node or a worker: tell the disk.
     ToDisk(ToDisk),
     /// Of a disk: tell the node.
@@ -148,10 +144,6 @@ impl Actor {
                     Input::Link(input) => node::Input::Link(input),
                     Input::Timer => node::Input::Timer,
                     Input::Message(Message::FromWorker(word)) => node::Input::Worker(word),
-                    Input::Message(Message::Signal(worker, signal)) => {
-                        machine.on_signal(now, worker, signal, &mut wanted);
-                        return effects.extend(wanted.into_iter().map(of_node));
-                    }
                     Input::Message(Message::FromDisk(word)) => node::Input::Disk(word),
                     Input::Message(Message::WallClock(millis)) => node::Input::WallClock(millis),
                     Input::Message(Message::Stop) => node::Input::Stop { graceful: true },
@@ -184,9 +176,6 @@ impl Actor {
                 };
                 machine.step(now, input, &mut wanted);
                 effects.extend(wanted.into_iter().map(of_worker));
-                while let Some(signal) = machine.take_signal() {
-                    effects.push(Effect::Signal(machine.links().own().worker, signal));
-                }
             }
             Actor::Management(machine) => {
                 let mut wanted = Vec::new();

@@ -227,8 +227,6 @@ pub struct World {
     mutation: Option<Mutation>,
     /// Whether processes connect through relays. Without them, a cut between two hosts separates them.
     pub has_relays: bool,
-    /// Whether workers report their load, and when they are idle.
-    pub has_signals: bool,
     /// Whether clients that start from now on send heartbeats, as API nodes do.
     pub has_heartbeats: bool,
     /// The grant of all clients but the first. Only workers enforce it, so that workloads can change their tables.
@@ -287,7 +285,6 @@ impl World {
             config: config.clone(),
             mutation,
             has_relays: false,
-            has_signals: false,
             has_heartbeats: false,
             grant: None,
             adapts_failure_timeout: false,

@@ -266,9 +266,6 @@ impl World {
                     let memory = config.data_memory / u64::from(workers);
                     let mut worker =
                         Worker::new(config.clone(), own, incarnation, memory).with_node_epoch(epoch.clone());
-                    if self.has_signals {
-                        worker = worker.with_signals();
-                    }
                     worker.set_mutation(self.mutation);
                     worker.set_pace(self.speed.pace);
                     if let Some(disk) = self.disk_tables {

@@ -53,7 +53,6 @@ impl Cluster {
         let (config, workers) = (config(replicas, nodes, 1, 1, 12), vec![2; nodes.into()]);
         let mut world = World::new(config, &workers, Random::new(seed), mutation, None);
         world.install_release(version);
-        world.has_signals = true;
         for kind in [Kind::Management, Kind::Data, Kind::Client] {
             world.places(kind).into_iter().for_each(|place| world.start(place));
         }

@@ -24,7 +24,7 @@ pub(crate) struct Call<'c> {
 impl<'c> Call<'c> {
     /// The function's name in messages.
     pub fn name(&self) -> &'static str {
-        self.named.unwrap_or_else(|| self.function.name()).trim_start_matches("+ ")
+        self.named.unwrap_or_else(|| self.function.name())
     }
 
     pub fn bytes(&self, index: usize) -> Cow<'c, [u8]> {

@@ -1,7 +1,7 @@
 //! The declaration of every function: its names, body, arguments and result, and whether data nodes evaluate it.
 //!
-//! A name that starts with a sign cannot be written in SQL. The binder calls such a function for other syntax, or with arguments
-//! of its own. Programs identify a function by its first name, which must therefore never change.
+//! SQL cannot call an `internal` function by its name. The binder calls it for other syntax, or with arguments of its own.
+//! Programs identify a function by its first name, which must therefore never change.
 
 use super::{
     Argument::{self, *},
@@ -26,8 +26,17 @@ use crate::{
     value::Datum,
 };
 
+macro_rules! is_internal {
+    () => {
+        false
+    };
+    (internal) => {
+        true
+    };
+}
+
 macro_rules! functions {
-    ($($(#[$doc:meta])* $name:ident = $($text:literal)|+ => $definition:expr;)*) => {
+    ($($(#[$doc:meta])* $name:ident = $($scope:ident)? $($text:literal)|+ => $definition:expr;)*) => {
         /// A function.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Function {
@@ -40,11 +49,22 @@ macro_rules! functions {
             /// All functions.
             pub const ALL: &[Function] = &[$(Function::$name),*];
 
-            /// The function of this name, in lower case.
+            /// The function that SQL calls by this name, in lower case.
             pub fn from_name(name: &str) -> Option<Function> {
+                Function::find(name, false)
+            }
+
+            pub(crate) fn find(name: &str, is_internal: bool) -> Option<Function> {
                 match name {
-                    $($($text)|+ => Some(Function::$name),)*
+                    $($($text)|+ if is_internal == is_internal!($($scope)?) => Some(Function::$name),)*
                     _ => None,
+                }
+            }
+
+            /// Whether only the binder makes calls of it.
+            pub fn is_internal(self) -> bool {
+                match self {
+                    $(Function::$name => is_internal!($($scope)?),)*
                 }
             }
 
@@ -153,7 +173,7 @@ functions! {
     /// Converts from hexadecimal digits.
     Unhex = "unhex" => define(string::call, &[Text], STRING).strings(Strings::Binary).pushed(Times(0, 1));
     /// Adds an interval: `a + INTERVAL 1 DAY`, DATE_ADD.
-    Later = "+ interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(Scalar);
+    Later = internal "interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(Scalar);
     /// The number of units between two times.
     Between = "timestampdiff" => define(time::call, &[Any, Date, Date], BIGINT).pushed(Scalar);
     /// A field of a time, by its name: YEAR, HOUR and others.
@@ -171,41 +191,41 @@ functions! {
     /// The time in UTC of seconds since 1970.
     FromUnixTime = "from_unixtime" => define(time::call, &[Count], TEMPORAL).pushed(Scalar);
     /// The position of the first string among the others, or 0. This is the number of an ENUM.
-    Field = "+ field" => define(choice::enum_position, &[Any, Any], BIGINT).repeats(1).pushed(Scalar);
+    Field = internal "field" => define(choice::enum_position, &[Any, Any], BIGINT).repeats(1).pushed(Scalar);
     /// Whether a regular expression matches.
     Regexp = "regexp_like" => define(regexp::like, &[Text, Text, Any], Truth).least(2).compares();
     /// Subtracts an interval: `a - INTERVAL 1 DAY`, DATE_SUB.
     Earlier = "- interval" => define(time::call, &[Any, Count, Any], TEMPORAL).pushed(Scalar);
     /// EXTRACT, which keeps the sign of a negative TIME.
-    SignedPart = "+ extract" => define(time::call, &[Any, Any], COUNT).pushed(Scalar);
+    SignedPart = internal "extract" => define(time::call, &[Any, Any], COUNT).pushed(Scalar);
     /// `LAST_INSERT_ID(expr)`: returns its argument and makes it the session's insert id.
     SetInsertId = "last_insert_id" => define(choice::set_insert_id, &[Count], UNSIGNED).nulls(Nulls::Handled);
     /// `LAST_INSERT_ID()`. The argument is the session's insert id before the statement.
-    InsertId = "+ last_insert_id" => define(choice::insert_id, &[Any], UNSIGNED).nulls(Nulls::Handled);
+    InsertId = internal "last_insert_id" => define(choice::insert_id, &[Any], UNSIGNED).nulls(Nulls::Handled);
     /// A user variable that the statement also assigns.
-    Variable = "+ variable" => define(variable::read, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
+    Variable = internal "variable" => define(variable::read, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// `@name := value`.
-    Assign = "+ assign" => define(variable::assign, &[Any, Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
+    Assign = internal "assign" => define(variable::assign, &[Any, Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// A stored function, in encoded expressions. Its arguments follow a NULL of its result type, its database and its name.
-    Stored = "+ stored" => define(stored_call::call, &[Any, Any, Any, Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
+    Stored = internal "stored" => define(stored_call::call, &[Any, Any, Any, Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
     /// The bytes of a text in latin1.
-    Latin1Bytes = "+ latin1" => define(
+    Latin1Bytes = internal "latin1" => define(
         |call| Ok(Datum::Binary(Charset::Latin1.encode(&call.text(0)).into_owned())),
         &[Any],
         By(|call| SqlType::Varbinary(characters(call.types[0]))),
     ).strings(Strings::Binary);
     /// `GET_LOCK`. The first argument of each lock function is the call's position in the statement.
-    GetLock = "+ get_lock" => define(user_lock::call, &[Any, Text, Count], BIGINT).nulls(Nulls::Handled);
+    GetLock = internal "get_lock" => define(user_lock::call, &[Any, Text, Count], BIGINT).nulls(Nulls::Handled);
     /// `RELEASE_LOCK`.
-    ReleaseLock = "+ release_lock" => define(user_lock::call, &[Any, Text], BIGINT).nulls(Nulls::Handled);
+    ReleaseLock = internal "release_lock" => define(user_lock::call, &[Any, Text], BIGINT).nulls(Nulls::Handled);
     /// `RELEASE_ALL_LOCKS`.
-    ReleaseAllLocks = "+ release_all_locks" => define(user_lock::call, &[Any], UNSIGNED);
+    ReleaseAllLocks = internal "release_all_locks" => define(user_lock::call, &[Any], UNSIGNED);
     /// `IS_FREE_LOCK`.
-    IsFreeLock = "+ is_free_lock" => define(user_lock::call, &[Any, Text], BIGINT).nulls(Nulls::Handled);
+    IsFreeLock = internal "is_free_lock" => define(user_lock::call, &[Any, Text], BIGINT).nulls(Nulls::Handled);
     /// `IS_USED_LOCK`.
-    IsUsedLock = "+ is_used_lock" => define(user_lock::call, &[Any, Text], UNSIGNED).nulls(Nulls::Handled);
+    IsUsedLock = internal "is_used_lock" => define(user_lock::call, &[Any, Text], UNSIGNED).nulls(Nulls::Handled);
     /// `SLEEP`, which waits as the lock functions do.
-    Sleep = "+ sleep" => define(user_lock::call, &[Any, Real], BIGINT).nulls(Nulls::Handled);
+    Sleep = internal "sleep" => define(user_lock::call, &[Any, Real], BIGINT).nulls(Nulls::Handled);
 
     // Strings
 
@@ -231,11 +251,11 @@ functions! {
         Returns::String(|call| call.length(0).saturating_add(call.length(3))),
     ).strings(First).pushed(Sum(1));
     /// `TRIM(BOTH text FROM subject)`.
-    Strip = "+ trim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
+    Strip = internal "trim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// `TRIM(LEADING text FROM subject)`.
-    StripStart = "+ ltrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
+    StripStart = internal "ltrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// `TRIM(TRAILING text FROM subject)`.
-    StripEnd = "+ rtrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
+    StripEnd = internal "rtrim" => define(text::strip, &[Text, Text], PART).strings(First).pushed(Times(0, 1));
     /// A string as an SQL literal.
     Quote = "quote" => define(text::quote, &[Text], Returns::String(|call| call.length(0).saturating_mul(2).saturating_add(4)))
         .nulls(Nulls::Handled).pushed(Times(0, 2));
@@ -260,7 +280,7 @@ functions! {
     /// Decodes Base64.
     FromBase64 = "from_base64" => define(text::from_base64, &[Text], PART).strings(Strings::Binary).pushed(Times(0, 1));
     /// `CONVERT(value USING charset)`.
-    Recode = "+ convert" => define(text::recode, &[Text, Any], PART).pushed(Times(0, 3));
+    Recode = internal "convert" => define(text::recode, &[Text, Any], PART).pushed(Times(0, 3));
     /// The position of the first string in the second.
     Locate = "locate" => define(search::locate, &[Text, Text, Count], COUNT).least(2).compares().pushed(Search(0));
     /// The position of the second string in the first.
@@ -354,9 +374,9 @@ functions! {
     /// The year and the week, as YYYYWW.
     YearWeek = "yearweek" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(Scalar);
     /// `EXTRACT(YEAR_MONTH FROM date)`.
-    YearMonth = "+ year_month" => define(calendar::year_month, &[Date], COUNT).pushed(Scalar);
+    YearMonth = internal "year_month" => define(calendar::year_month, &[Date], COUNT).pushed(Scalar);
     /// `CAST(value AS YEAR)`.
-    YearOf = "+ cast as year" => define(calendar::year, &[Any], Type(SqlType::Year)).pushed(Scalar);
+    YearOf = internal "cast as year" => define(calendar::year, &[Any], Type(SqlType::Year)).pushed(Scalar);
     /// The days since the year 0.
     ToDays = "to_days" => define(calendar::to_days, &[Date], COUNT).pushed(Scalar);
     /// The seconds since the year 0.
@@ -370,13 +390,13 @@ functions! {
     /// The months between two periods.
     PeriodDiff = "period_diff" => define(calendar::period_diff, &[Count, Count], BIGINT).pushed(Scalar);
     /// `GET_FORMAT`. The first argument is the name of the type.
-    GetFormat = "+ get_format" => define(calendar::get_format, &[Any, Text], varchar(17)).pushed(Size::Bytes(17));
+    GetFormat = internal "get_format" => define(calendar::get_format, &[Any, Text], varchar(17)).pushed(Size::Bytes(17));
     /// The count of a compound interval, in its smallest unit.
-    IntervalCount = "+ interval count" => define(calendar::interval_count, &[Text, Any], BIGINT).pushed(Scalar);
+    IntervalCount = internal "interval count" => define(calendar::interval_count, &[Text, Any], BIGINT).pushed(Scalar);
     /// EXTRACT with a compound unit.
-    CompoundPart = "+ extract compound" => define(clock::extract, &[Any, Time], BIGINT).pushed(Scalar);
+    CompoundPart = internal "extract compound" => define(clock::extract, &[Any, Time], BIGINT).pushed(Scalar);
     /// `STR_TO_DATE`. A third argument makes the result a DATETIME, whatever the format.
-    StrToDate = "+ str_to_date" => define(str_to_date::str_to_date, &[Text, Text, Any], By(str_to_date::result_type))
+    StrToDate = internal "str_to_date" => define(str_to_date::str_to_date, &[Text, Text, Any], By(str_to_date::result_type))
         .least(2).pushed(Scalar);
     /// The time of day.
     TimeOf = "time" => define(clock::time, &[Time], By(|call| SqlType::Time(call.time_digits(0)))).pushed(Scalar);
@@ -412,13 +432,13 @@ functions! {
     /// Converts between time zones. Nodes of different releases can have different rules, so only API nodes apply them.
     ConvertTz = "convert_tz" => define(zone::convert, &[Date, Text, Text], By(|call| SqlType::DateTime(call.date_digits(0))));
     /// The local time of an instant; see [`crate::expression::tree::Expr::from_utc`].
-    FromUtc = "+ from utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
+    FromUtc = internal "from utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
     /// The instant of a local time; see [`crate::expression::tree::Expr::to_utc`].
-    ToUtc = "+ to utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
+    ToUtc = internal "to utc" => define(zone::shift, &[Any, Any], ZONED).pushed(Size::Zoned);
     /// A lower bound on the instants of a local time.
-    ToUtcLower = "+ to utc lower" => define(zone::shift, &[Any, Any], ZONED);
+    ToUtcLower = internal "to utc lower" => define(zone::shift, &[Any, Any], ZONED);
     /// An upper bound on the instants of a local time.
-    ToUtcUpper = "+ to utc upper" => define(zone::shift, &[Any, Any], ZONED);
+    ToUtcUpper = internal "to utc upper" => define(zone::shift, &[Any, Any], ZONED);
 
     // Digests, encryption and compression
 
@@ -473,30 +493,30 @@ functions! {
     // Random values. The first argument of a volatile function is the call's position in the statement.
 
     /// `RAND`, without a seed or with a constant one.
-    Rand = "+ rand" => define(random::rand, &[Any, Count], DOUBLE).least(1).nulls(Nulls::Handled).volatile();
+    Rand = internal "rand" => define(random::rand, &[Any, Count], DOUBLE).least(1).nulls(Nulls::Handled).volatile();
     /// `RAND` with a seed that depends on the row.
-    RandOf = "+ rand of" => define(random::rand_of, &[Count], DOUBLE).nulls(Nulls::Handled).pushed(Scalar);
+    RandOf = internal "rand of" => define(random::rand_of, &[Count], DOUBLE).nulls(Nulls::Handled).pushed(Scalar);
     /// `RANDOM_BYTES`.
-    RandomBytes = "+ random_bytes" => define(random::random_bytes, &[Any, Count], Type(SqlType::Varbinary(1024))).volatile();
+    RandomBytes = internal "random_bytes" => define(random::random_bytes, &[Any, Count], Type(SqlType::Varbinary(1024))).volatile();
     /// `SYSDATE`, in UTC. Its last argument is a NULL of its type.
-    SystemTime = "+ sysdate" => define(random::system_time, &[Any, Any, Any], By(|call| call.types[2])).nulls(Nulls::Handled).volatile();
+    SystemTime = internal "sysdate" => define(random::system_time, &[Any, Any, Any], By(|call| call.types[2])).nulls(Nulls::Handled).volatile();
     /// `UUID`.
-    Uuid = "+ uuid" => define(random::uuid, &[Any], varchar(36)).volatile();
+    Uuid = internal "uuid" => define(random::uuid, &[Any], varchar(36)).volatile();
     /// `UUID_SHORT`.
-    UuidShort = "+ uuid_short" => define(random::uuid_short, &[Any], UNSIGNED).volatile();
+    UuidShort = internal "uuid_short" => define(random::uuid_short, &[Any], UNSIGNED).volatile();
 
     // JSON
 
     /// Parses a string as JSON.
-    JsonOfText = "+ json of text" => define(json::create::from_text, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
+    JsonOfText = internal "json of text" => define(json::create::from_text, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
     /// Converts a value to a JSON scalar.
-    JsonOfValue = "+ json of value" => define(json::create::from_value, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
+    JsonOfValue = internal "json of value" => define(json::create::from_value, &[Any, Any, Any], JSON).least(2).pushed(Times(0, 6));
     /// One member for JSON_OBJECTAGG.
-    JsonMember = "+ json member" => define(json::create::member, &[Text, JsonValue], LONGTEXT).nulls(Nulls::Handled);
+    JsonMember = internal "json member" => define(json::create::member, &[Text, JsonValue], LONGTEXT).nulls(Nulls::Handled);
     /// The result of JSON_ARRAYAGG.
-    JsonOfElements = "+ json_arrayagg" => define(json::create::enclose, &[Any], JSON);
+    JsonOfElements = internal "json_arrayagg" => define(json::create::enclose, &[Any], JSON);
     /// The result of JSON_OBJECTAGG.
-    JsonOfMembers = "+ json_objectagg" => define(json::create::enclose, &[Any], JSON);
+    JsonOfMembers = internal "json_objectagg" => define(json::create::enclose, &[Any], JSON);
     /// An array of values.
     JsonArray = "json_array" => define(json::create::array, &[JsonValue], JSON).least(0).repeats(1);
     /// An object of names and values.
@@ -511,7 +531,7 @@ functions! {
     /// The string in a JSON literal.
     JsonUnquote = "json_unquote" => define(json::create::unquote, &[Any], PART).strings(Strings::Json).pushed(Times(0, 1));
     /// JSON_UNQUOTE of a document.
-    JsonText = "+ json_unquote" => define(json::create::unquote_document, &[Json], LONGTEXT)
+    JsonText = internal "json_unquote" => define(json::create::unquote_document, &[Json], LONGTEXT)
         .strings(Strings::Json).pushed(JsonPart);
     /// A document with indentation.
     JsonPretty = "json_pretty" => define(json::create::pretty, &[Json], LONGTEXT).strings(Strings::Json);
@@ -520,7 +540,7 @@ functions! {
     /// The values at paths: also `->`.
     JsonExtract = "json_extract" => define(json::inspect::extract, &[Json, Text], JSON).repeats(1).pushed(JsonPart);
     /// `JSON_VALUE`, with its clauses as arguments.
-    JsonScalar = "+ json_value" => define(json::inspect::value, &[Any, Text, Any, Any, Any, Any, Any], By(json::inspect::value_type))
+    JsonScalar = internal "json_value" => define(json::inspect::value, &[Any, Text, Any, Any, Any, Any, Any], By(json::inspect::value_type))
         .nulls(Nulls::First).strings(Strings::Json);
     /// The number of elements or members.
     JsonLength = "json_length" => define(json::inspect::length, &[Json, Text], COUNT).least(1).pushed(JsonPart);
@@ -537,7 +557,7 @@ functions! {
     /// Whether two documents have an element or a member in common.
     JsonOverlaps = "json_overlaps" => define(json::search::overlaps, &[Json, Json], Truth);
     /// `value MEMBER OF (array)`.
-    MemberOf = "+ member of" => define(json::search::member_of, &[JsonValue, Json], Truth);
+    MemberOf = internal "member of" => define(json::search::member_of, &[JsonValue, Json], Truth);
     /// The paths of the strings that match a pattern.
     JsonSearch = "json_search" => define(json::search::search, &[Json, Text, Text, Text, Text], JSON)
         .least(3).repeats(1).nulls(Nulls::Handled).compares();

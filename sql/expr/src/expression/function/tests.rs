@@ -72,7 +72,11 @@ proptest! {
 
 #[test]
 fn names_identify_functions() {
-    assert!(Function::ALL.iter().all(|function| Function::from_name(function.name()) == Some(*function)));
+    assert!(
+        Function::ALL
+            .iter()
+            .all(|function| Function::find(function.name(), function.is_internal()) == Some(*function))
+    );
 }
 
 #[test]
