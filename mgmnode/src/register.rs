@@ -356,6 +356,14 @@ impl Register {
         Ok(Register { version: Some(format::version_of(bytes)), ..format::decode(bytes)? })
     }
 
+    #[cfg(test)]
+    fn assert_snapshot_is_whole(&self) {
+        assert_eq!(
+            Register::decode(&self.encode()),
+            Ok(Register { version: Some(self.applied_version()), ..self.clone() })
+        );
+    }
+
     /// The cluster version whose formats are in use.
     pub fn version(&self) -> ClusterVersion {
         self.applied_version().max(ClusterVersion::OLDEST)
@@ -883,7 +891,7 @@ mod tests {
         let expected = SystemRestart { at_ms: 5, restart: 2, epoch: Some(Epoch::new(1, 7)) };
         assert_eq!(register.system_restart(), Some(&expected), "a void entry restarts nothing");
         register.note(7, Event::news("something"));
-        assert_eq!(Register::decode(&register.encode()), Ok(register));
+        register.assert_snapshot_is_whole();
         assert!(Register::decode(b"nonsense").is_err());
     }
 

@@ -165,9 +165,9 @@ impl Handle {
     }
 
     /// A handle to the same cluster whose requests go to the returned end instead, so that a test can observe or fail them.
-    pub fn intercepted(&self) -> (Handle, mpsc::Receiver<Submission>) {
+    pub fn intercepted(&self, handed_out: HandedOut) -> (Handle, mpsc::Receiver<Submission>) {
         let (submissions, receiver) = mpsc::channel(WAITING_MAX);
-        (Handle { submissions, ..self.clone() }, receiver)
+        (Handle { submissions, handed_out, ..self.clone() }, receiver)
     }
 
     /// The cluster version that the thread's client has learned. It never decreases.

@@ -218,7 +218,7 @@ fn recordings_of_every_version_decode() {
         let recorded = recorded(file);
         assert_eq!(recorded.len(), 1 + proposals().len());
         assert_decodes(&recorded[0], register());
-        assert_eq!(Register::decode(&recorded[0]).unwrap().version(), version);
+        assert_eq!(Register::decode(&recorded[0]).unwrap().applied_version(), version);
         for (bytes, proposal) in recorded[1..].iter().zip(proposals()) {
             assert_decodes(bytes, proposal);
         }
@@ -227,7 +227,7 @@ fn recordings_of_every_version_decode() {
 
 #[test]
 fn version_3_is_written_exactly_as_release_0_1_0_wrote_it() {
-    let mut written = vec![register().encode()];
+    let mut written = vec![format::encode(ClusterVersion::FIRST, &register())];
     written.extend(proposals().iter().map(|proposal| {
         twofold_proto::format::encode(twofold_proto::format::ClusterVersion::FIRST, proposal)
     }));

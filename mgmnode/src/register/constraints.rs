@@ -183,7 +183,7 @@ mod tests {
 
         register.truncate("child").unwrap();
         register.check_unreferenced("parent").unwrap_err();
-        assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
+        register.assert_snapshot_is_whole();
         register.drop("child").unwrap();
         assert!(register.check_unreferenced("parent").is_ok() && register.catalog().constraints.is_empty());
     }

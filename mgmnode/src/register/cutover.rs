@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn the_new_table_opens_once_all_nodes_know_it() {
         let (mut register, swap) = closed();
-        assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
+        register.assert_snapshot_is_whole();
         let version = register.swap_table(swap.clone()).unwrap();
         assert_eq!(register.swap_table(swap.clone()), Ok(version));
         let tables: Vec<_> = register.catalog().tables.iter().map(|table| (table.id, &*table.name)).collect();

@@ -160,7 +160,7 @@ mod tests {
         let large =
             StoredProgram { body: "x".repeat(PROGRAM_BYTES_MAX), ..program(ProgramKind::Function, "f") };
         assert_eq!(create(&mut register, large, None), Err(ErrorCode::BadTable));
-        assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
+        register.assert_snapshot_is_whole();
         register.change_program(ProgramChange::DropAll("d".into())).unwrap();
         assert_eq!(register.catalog().programs, []);
     }

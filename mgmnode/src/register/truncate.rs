@@ -74,7 +74,7 @@ mod tests {
         register.truncate("t").unwrap();
         register.truncate("t").unwrap();
         assert_eq!(register.catalog().first_ids, [(TableId(12), TableId(1))].into());
-        assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
+        register.assert_snapshot_is_whole();
         register.drop("t").unwrap();
         assert!(register.catalog().first_ids.is_empty());
     }

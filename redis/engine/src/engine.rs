@@ -135,13 +135,12 @@ impl Engine {
         }
         let known =
             databases.get_mut(usize::from(db)).ok_or_else(|| Fault::reply("ERR DB index is out of range"))?;
-        if known.is_none() {
-            if let Some(heads) = self.cluster.table(&layout::heads_name(db))
-                && let Some(pages) = self.cluster.table(&layout::pages_name(db))
-            {
-                layout::check_tables(db, &heads, &pages)?;
-                *known = Some(Rc::new(Database { heads, pages }));
-            }
+        if known.is_none()
+            && let Some(heads) = self.cluster.table(&layout::heads_name(db))
+            && let Some(pages) = self.cluster.table(&layout::pages_name(db))
+        {
+            layout::check_tables(db, &heads, &pages)?;
+            *known = Some(Rc::new(Database { heads, pages }));
         }
         Ok(known.clone())
     }

@@ -206,9 +206,7 @@ impl View {
             catalog.tables.iter().flat_map(|(name, schema)| rows(name, schema)).collect()
         };
         match self {
-            View::Schemata => {
-                catalog.databases.iter().map(|(name, own)| schemata_row(name, (*own).into())).collect()
-            }
+            View::Schemata => catalog.databases.iter().map(|(name, own)| schemata_row(name, *own)).collect(),
             View::Tables => {
                 let listed = |database| {
                     SystemTable::listed(database)

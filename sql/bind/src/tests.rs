@@ -173,7 +173,7 @@ fn the_strongest_collation_decides() {
             Some(twofold_expr::expression::tree::Expr::Collated(_, collation)) => Some(collation),
             _ => None,
         };
-        assert_eq!(found, expected.map(Into::into), "{condition}");
+        assert_eq!(found, expected, "{condition}");
     }
 }
 

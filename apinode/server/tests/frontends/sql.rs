@@ -37,7 +37,11 @@ fn serve_with(server: Arc<Server>, cluster: Real) -> SocketAddr {
     twofold_runtime::thread::spawn("sql", move || async move {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         sender.send(listener.local_addr().unwrap()).unwrap();
-        server.serve(0, listener, cluster.start().await).await;
+        let mut lifetime = cluster.lifetime.clone();
+        tokio::select! {
+            () = server.serve(0, listener, cluster.start().await) => {}
+            _ = lifetime.changed() => {}
+        }
     })
     .unwrap();
     receiver.recv_timeout(Duration::from_secs(60)).unwrap()
@@ -498,8 +502,7 @@ fn a_transaction_sees_itself_and_goes_back() {
     client.done("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ");
     client.done("BEGIN");
     client.done("COMMIT");
-    assert_eq!(rows(&mut client, "SELECT @@transaction_isolation"), "SERIALIZABLE", "of all that follow");
-    assert_eq!(client.query("SET GLOBAL TRANSACTION READ ONLY").number(), 1235);
+    assert_eq!(rows(&mut client, "SELECT @@transaction_isolation"), "REPEATABLE-READ", "of all that follow");
     assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "2");
     // It was a transaction of its own: else this were refused.
     client.done("SET TRANSACTION READ ONLY");
@@ -803,9 +806,10 @@ fn a_transaction_that_scans_for_long_stays_open() {
     let stays = cluster.stays.clone();
     let mut client = client_of(serve(cluster, 10));
     // More than one step of all workers together looks at.
-    client.done(
-        "INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1), (3, 'b', 1), (4, 'b', 1), (5, 'b', 1), (6, 'b', 1)",
-    );
+    client.done("INSERT INTO t VALUES (1, 'a', 1)");
+    for rows in (0..16).map(|power| 1 << power) {
+        client.done(&format!("INSERT INTO t SELECT id + {rows}, 'b', 1 FROM t"));
+    }
     for isolation in ["READ COMMITTED", "SERIALIZABLE"] {
         client.done(&format!("SET TRANSACTION ISOLATION LEVEL {isolation}"));
         client.done("BEGIN");

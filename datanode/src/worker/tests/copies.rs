@@ -231,5 +231,5 @@ fn with_one_group_there_is_nothing_to_be_done() {
     let table = Table { copies: Some(COPIES), ..schema().table().clone() };
     cluster.tell_all(Catalog { version: 2, tables: vec![table], next_table: 4, ..Catalog::default() });
     let node = cluster.write(1, &write(5, 50));
-    assert_eq!(cluster.carry(node, 1 - node), [Kind::CommitOrd]);
+    assert_eq!(cluster.carry(node, 1 - node), [Kind::CatalogMarkOrd, Kind::CommitOrd]);
 }

@@ -52,30 +52,15 @@ fn nobody_writes_where_another_has_locked_all_until_that_has_ended() {
 }
 
 #[test]
-fn an_older_writer_takes_the_range_of_a_younger_reader() {
-    let mut cluster = Cluster::new(2);
-    let there = keys_at(&cluster, &[1])[0];
-    assert_eq!(cluster.say(5, BEGIN, &[lock(None)]), [Kind::TransactionConf]);
-    assert_eq!(cluster.put(3, there), [Kind::WriteConf]);
-    cluster.transaction(0, TransactionReq { statement: 2, ..request(5, COMMIT) }, &[]);
-    let heard = cluster.hear(0);
-    let refusal: TransactionRef = control(&heard[0].1).unwrap();
-    assert_eq!(refusal.error.code, ErrorCode::Deadlock);
-    assert!(refusal.error.text.contains("table `accounts`"), "{}", refusal.error.text);
-    assert!(cluster.has_no_locks());
-}
-
-#[test]
-fn a_reader_waits_for_older_writers_and_younger_ones_for_the_reader() {
+fn a_reader_waits_for_earlier_writers_and_later_ones_for_the_reader() {
     let mut cluster = Cluster::new(2);
     let keys = keys_at(&cluster, &[0, 0, 1, 0]);
     assert_eq!(cluster.say(1, BEGIN, &[write(keys[0], 1)]), [Kind::TransactionConf]);
     assert_eq!(cluster.say(7, BEGIN, &[write(keys[2], 1)]), [Kind::TransactionConf]);
     assert_eq!(cluster.say(4, BEGIN, &[lock(None)]), [], "for the first");
     assert_eq!(cluster.put(5, keys[1]), []);
-    assert_eq!(cluster.put(3, keys[3]), [Kind::WriteConf], "older than the reader, which has nothing yet");
-    assert_eq!(cluster.say(1, COMMIT, &[]), [Kind::TransactionConf, Kind::TransactionConf], "both");
-    assert_eq!(cluster.say(7, COMMIT, &[]), [Kind::TransactionRef], "the reader took its locks");
+    assert_eq!(cluster.say(1, COMMIT, &[]), [Kind::TransactionConf]);
+    assert_eq!(cluster.say(7, COMMIT, &[]), [Kind::TransactionConf, Kind::TransactionConf], "both");
     assert_eq!(cluster.say(4, COMMIT, &[]), [Kind::TransactionConf, Kind::WriteConf]);
     assert!(cluster.has_no_locks());
 }
@@ -129,12 +114,10 @@ fn a_range_that_was_not_to_be_had_bars_nobody() {
     assert_eq!(cluster.say(4, BEGIN, &[lock(None)]), [], "for the first");
     cluster.now = cluster.now + Duration::from_millis(500);
     assert_eq!(cluster.put(5, keys[1]), [], "for the second");
-    // Where it had the range it keeps it till its end, as it does with keys.
     assert_eq!(cluster.time_out(), [Kind::TransactionRef, Kind::WriteConf]);
     assert_eq!(cluster.put(6, keys[1]), [Kind::WriteConf]);
-    assert_eq!(cluster.put(7, keys[2]), []);
+    assert_eq!(cluster.put(7, keys[2]), [Kind::WriteConf]);
     assert_eq!(cluster.say(4, COMMIT, &[]), [Kind::TransactionConf]);
-    assert_eq!(kinds(&cluster.hear(1)), [Kind::WriteConf]);
     assert_eq!(cluster.say(1, COMMIT, &[]), [Kind::TransactionConf]);
     assert!(cluster.has_no_locks());
 }

@@ -236,12 +236,17 @@ impl Binder<'_> {
         }
         collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
         self.set_retention(&name, &mut new, Some(old.schema.def()), &options.retention)?;
-        let changes_more = |clause: &Clause| match clause {
-            Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_) | Clause::OrderBy => false,
-            Clause::ColumnVisibility(..)
-            | Clause::Partitions(_)
-            | Clause::Option(ast::TableOption::Expiry(_)) => false,
-            _ => true,
+        let changes_more = |clause: &Clause| {
+            !matches!(
+                clause,
+                Clause::Add(_)
+                    | Clause::Algorithm(_)
+                    | Clause::Lock(_)
+                    | Clause::OrderBy
+                    | Clause::ColumnVisibility(..)
+                    | Clause::Partitions(_)
+                    | Clause::Option(ast::TableOption::Expiry(_))
+            )
         };
         Ok(TableAlteration {
             next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,

@@ -241,7 +241,9 @@ impl Binder<'_> {
         let was_volatile = self.volatile.replace(false);
         let bound = self.expr(expr, &Names::none("field list"))?;
         let varies = self.volatile.replace(was_volatile);
-        let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
+        let is_literal = matches!(expr, ast::Expr::Literal(_) | ast::Expr::Introduced(..))
+            || bound.is_hex_literal()
+            || matches!(bound, Expr::Constant(..));
         let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
             Some(datum) if is_literal && !varies => datum,
             _ if varies && matches!(expr, ast::Expr::Call(_)) => return Err(invalid()),

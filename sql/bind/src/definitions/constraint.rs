@@ -509,7 +509,7 @@ fn verify_parent(
             .ok_or_else(|| missing(codes::NO_PARENT_COLUMN, &format!("column '{name}'")))?;
         let (own, referenced) = (&child.columns[usize::from(own)], &parent.columns[usize::from(position)]);
         let collation = if is_strict { own.collation } else { referenced.collation };
-        if !are_compatible(&ColumnDef { collation: collation, ..own.clone() }, referenced) {
+        if !are_compatible(&ColumnDef { collation, ..own.clone() }, referenced) {
             let text = format!(
                 "Referencing column '{}' and referenced column '{name}' in foreign key constraint '{}' are incompatible.",
                 own.name, key.name

@@ -175,7 +175,7 @@ impl Binder<'_> {
             Some(own)
         } else {
             // Text is not narrowed to the view's character set, whose collations equate all characters outside it.
-            own.is_case_sensitive().then(|| Collation::PaddedBinary)
+            own.is_case_sensitive().then_some(Collation::PaddedBinary)
         }
     }
 

@@ -44,6 +44,7 @@ impl Binder<'_> {
         let unary = |operator: Unary, expr: &Ast| bind(expr).map(|operand| unary(operator, operand, names));
         match expr {
             Ast::Nested(inner) | Ast::Unary(Prefix::Plus, inner) => bind(inner),
+            Ast::Literal(text @ ast::Literal::National(_)) => self.prefixed("_utf8mb3", text),
             Ast::Literal(value) => self.value(value),
             Ast::Placeholder(index) => Ok(names.widened_in_anchor(self.placeholder(*index, false))),
             Ast::Name(name) if let Some(column) = name.single() => self.column_reference(&[], column, names),

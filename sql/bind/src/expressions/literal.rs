@@ -51,7 +51,7 @@ impl Binder<'_> {
         };
         let prefix = prefix.to_lowercase();
         let literal = match (prefix.as_str(), bound) {
-            ("_utf8mb4" | "_utf8" | "_utf8mb3" | "n", bound @ Expr::Constant(Datum::Text(_), _)) => Ok(bound),
+            ("_utf8mb4" | "_utf8" | "_utf8mb3", bound @ Expr::Constant(Datum::Text(_), _)) => Ok(bound),
             ("_utf8mb4" | "_utf8" | "_utf8mb3", Expr::Constant(Datum::Binary(bytes), _)) => {
                 let text = String::from_utf8(bytes);
                 let invalid = |_| SqlError::new(codes::NOT_UTF8, "Invalid utf8mb4 character string");
@@ -68,8 +68,7 @@ impl Binder<'_> {
                 Err(SqlError::not_supported(format_args!("character set {}", other.trim_start_matches('_'))))
             }
         }?;
-        let own =
-            Encoding::from(Charset::from_name(prefix.strip_prefix('_').unwrap_or("utf8mb3"))?).collation;
+        let own = Encoding::from(Charset::from_name(&prefix[1..])?).collation;
         if own == self.session.collation().as_named() {
             return Ok(literal);
         }

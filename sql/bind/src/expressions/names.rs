@@ -262,7 +262,7 @@ impl<'n> Names<'n> {
         }
         let Some(expr) = found else { return Ok(None) };
         if uses_window(&expr) {
-            return Err(window_alias(&name));
+            return Err(window_alias(name));
         }
         if parent.reads_groups(&expr) {
             let text = format!("Reference '{name}' not supported (reference to group function)");
@@ -367,7 +367,7 @@ impl Binder<'_> {
         {
             self.require_column(source, at)?;
         }
-        self.check_reference(&expr, &name, names)?;
+        self.check_reference(&expr, name, names)?;
         Ok(expr)
     }
 

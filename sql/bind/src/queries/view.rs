@@ -306,6 +306,10 @@ impl<'a> Binder<'a> {
     ) -> Vec<Output> {
         let Some(edits) = self.within.and_then(|within| within.edits) else { return columns };
         let ast::SelectItem::All { span, is_keyword, .. } = item else { return columns };
+        // The query that stands for a lateral JSON_TABLE is not in the text.
+        if span.is_empty() {
+            return columns;
+        }
         let reference = |(source, column): (&Source, usize)| {
             let is_ambiguous = from.sources.iter().filter(|other| other.alias == source.alias).count() > 1;
             let database = Some(source.database()).filter(|database| is_ambiguous && !database.is_empty());

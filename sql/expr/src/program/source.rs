@@ -10,7 +10,7 @@ use super::check::require;
 use crate::{
     decimal::{Decimal, SCALE_MAX},
     types::SqlType,
-    value::Datum,
+    value::{Datum, is_stored_invalid_member},
 };
 
 /// A stored column and its place in the program's row.
@@ -87,6 +87,7 @@ impl Source {
     pub fn load(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
         if let (Form::Text, Datum::Text(buffer)) = (self.form, &mut *value)
             && let Some(bytes) = self.accessor.bytes(row)
+            && !is_stored_invalid_member(bytes)
         {
             buffer.clear();
             match bytes {
@@ -102,7 +103,9 @@ impl Source {
     #[inline(never)]
     fn load_any(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
         match (row.get(self.column)?, &mut *value) {
-            (ValueRef::Text(text), Datum::Text(buffer)) => (*text).clone_into(buffer),
+            (ValueRef::Text(text), Datum::Text(buffer)) if !is_stored_invalid_member(text.as_bytes()) => {
+                (*text).clone_into(buffer)
+            }
             (stored, _) => *value = Datum::from_column(stored, self.column_type, self.sql_type),
         }
         Ok(value.as_bytes().map_or(0, <[u8]>::len))

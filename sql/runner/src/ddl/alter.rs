@@ -240,8 +240,11 @@ impl Runner {
     ) -> Result<Result<(), Error>, SqlError> {
         let handle = self.handle().clone();
         let mut built = pin!(handle.wait_until(table, Awaited::Index(&index.name)));
+        if !has_entries {
+            return self.patiently(built).await.map(|built| built.map(drop));
+        }
         let mut is_first = true;
-        while has_entries {
+        loop {
             let mut wait = self.table_wait();
             let writers = async {
                 handle.sleep(WRITERS_CHECK).await;
@@ -258,7 +261,6 @@ impl Runner {
             }
             self.breathe().await?;
         }
-        self.patiently(built).await.map(|built| built.map(drop))
     }
 
     /// Waits until all data nodes have the latest catalog. An API node can learn of a step that the management leader takes

@@ -44,7 +44,7 @@ impl Database {
             Define::Program(definition) => {
                 if let ProgramDefinition::Create { mut program, table, .. } = *definition {
                     program.database_collation =
-                        twofold_expr::collation::name(session.database_collation.into()).to_owned();
+                        twofold_expr::collation::name(session.database_collation).to_owned();
                     for statement in &Program::compile(Arc::new(program), table)?.statements {
                         _ = self.bind(statement, &[], session);
                     }

@@ -310,7 +310,7 @@ impl Work for Locks {
 
         let (table, parts) = match user.random.below(16) {
             0 => return Locks::lock_table(user),
-            0..3 => {
+            1..3 => {
                 let (schema, rows) = (user.schema(GUARDED), some_rows(user.random));
                 let operations = vec![add(&schema, rows[0], -1), add(&schema, rows[1], 1)];
                 (GUARDED, vec![Part { operations, ..Part::default() }])

@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use tokio::task::spawn_local;
+use tokio::{sync::watch, task::spawn_local};
 use twofold_client_driver::{
     connect::{Connect, connect},
     find::Found,
-    handle::{Handle, SharedTables, Submission},
+    handle::{HandedOut, Handle, SharedTables, Submission},
 };
 use twofold_cluster_client::request::{Answer, End, Request, Statement};
 use twofold_cluster_tests::Cluster;
@@ -31,16 +31,20 @@ const CLUSTERS_MAX: usize = 2;
 
 thread_local! {
     /// The clusters of the test that runs in this thread. They stop with it.
-    static CLUSTERS: RefCell<VecDeque<Cluster>> = RefCell::default();
+    static CLUSTERS: RefCell<VecDeque<(watch::Sender<()>, Cluster)>> = RefCell::default();
 }
 
 pub struct Real {
     management: String,
+    /// Closes when the cluster stops. A server that outlived it would join the next cluster on the same ports.
+    pub lifetime: watch::Receiver<()>,
     /// What a step of a scan takes.
     pub scan_time: Duration,
     /// The changes that are made before anything is served.
     pub changes: Vec<CatalogChange>,
     pub faults: Faults,
+    /// The results that have been answered and not written yet.
+    pub handed_out: HandedOut,
     pub sent: Arc<Mutex<Sent>>,
     /// Counts the statements without operations, which only keep a transaction open.
     pub stays: Arc<AtomicUsize>,
@@ -57,22 +61,22 @@ impl Real {
         assert!(started.status.success(), "{}", String::from_utf8_lossy(&started.stderr));
         assert!(cluster.twofold(&["config", "set", "durability", "memory"]).status.success());
         cluster.done(&["kill", "api1", "--host"]);
-        let management = cluster.management();
+        let (management, (running, lifetime)) = (cluster.management(), watch::channel(()));
         CLUSTERS.with_borrow_mut(|clusters| {
-            clusters.push_front(cluster);
+            clusters.push_front((running, cluster));
             clusters.truncate(CLUSTERS_MAX);
         });
-        let (scan_time, changes, faults, sent, stays, truncations) = Default::default();
-        Real { management, scan_time, changes, faults, sent, stays, truncations }
+        let (scan_time, changes, faults, handed_out, sent, stays, truncations) = Default::default();
+        Real { management, lifetime, scan_time, changes, faults, handed_out, sent, stays, truncations }
     }
 
     /// Replaces the cluster that this thread has started last by an empty one of the same name.
     pub fn begin_anew() {
         CLUSTERS.with_borrow(|clusters| {
-            clusters[0].done(&["stop"]);
+            clusters[0].1.done(&["stop"]);
             for node in ["mgm1", "data1"] {
-                std::fs::remove_dir_all(clusters[0].file(node)).unwrap();
-                clusters[0].done(&["restart", node]);
+                std::fs::remove_dir_all(clusters[0].1.file(node)).unwrap();
+                clusters[0].1.done(&["restart", node]);
             }
         });
     }
@@ -93,7 +97,7 @@ impl Real {
         for change in self.changes.drain(..) {
             assert!(matches!(client.submit(Request::Change(change)).await, Answer::Catalog(_)));
         }
-        let (handle, submissions) = client.intercepted();
+        let (handle, submissions) = client.intercepted(self.handed_out.clone());
         spawn_local(self.relay(submissions, client));
         handle
     }

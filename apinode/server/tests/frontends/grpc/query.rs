@@ -164,9 +164,9 @@ fn what_is_wrong_is_named() {
         fails("SELECT 1; SELECT ?, ?", vec![int(1)], Code::InvalidArgument, "TF-1001", "1064", count).await;
         fails("SELECT ?", vec![pb::Value::default()], Code::InvalidArgument, "TF-1008", "1366", "not set")
             .await;
-        faults.lock().unwrap().push(Error::new(ErrorCode::Deadlock, "an older transaction needed it"));
-        let scan = "SELECT * FROM twofold.memcached";
-        fails(scan, vec![], Code::Aborted, "TF-2001", "1213", "an older transaction").await;
+        faults.lock().unwrap().push(Error::new(ErrorCode::Deadlock, "another transaction needed it"));
+        let read = "BEGIN; SELECT * FROM twofold.memcached WHERE `key` = 'a' FOR UPDATE";
+        fails(read, vec![], Code::Aborted, "TF-2001", "1213", "another transaction").await;
     });
 }
 
@@ -212,52 +212,73 @@ fn a_session_that_is_killed_says_so() {
     });
 }
 
+/// Creates the rows 1 and 2 of `d.t`, and keeps the first locked until the result is dropped.
+async fn lock_first_row(client: &mut Client) -> (mpsc::Sender<pb::SqlRequest>, Streaming<pb::SqlResponse>) {
+    let setup = "CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY, n INT); INSERT INTO d.t VALUES (1, 0), (2, 0)";
+    run(client, setup, Vec::new()).await.unwrap();
+    let (requests, receiver) = mpsc::channel(10);
+    let mut responses = client.query_session(ReceiverStream::new(receiver)).await.unwrap().into_inner();
+    requests.send(request("BEGIN; UPDATE d.t SET n = 1 WHERE id = 1", Vec::new())).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(next(&mut responses).await.unwrap().unwrap().outcome.error, None);
+    }
+    (requests, responses)
+}
+
 #[test]
 fn a_statement_that_is_cancelled_or_late_frees_its_locks() {
-    by_hand(async |mut client, mut submissions| {
-        let update = "BEGIN; UPDATE twofold.memcached SET flags = 1 WHERE `key` = 'a'";
-        let responses = client.query(request(update, Vec::new())).await.unwrap();
-        let (statement, _answer) = next_statement(&mut submissions).await;
-        assert_eq!((statement.end, statement.options.deadline), (End::Stay, None));
+    test(async |mut client, _, _| {
+        let _holder = lock_first_row(&mut client).await;
+        let waits = "SET innodb_lock_wait_timeout = 1000; BEGIN; UPDATE d.t SET n = 9 WHERE id = 2; UPDATE d.t SET n = 9 WHERE id = 1";
+        let second_row = "SELECT n FROM d.t WHERE id = 2 FOR UPDATE";
+        let mut responses = client.query(request(waits, Vec::new())).await.unwrap().into_inner();
+        for _ in 0..3 {
+            assert!(next(&mut responses).await.unwrap().is_some());
+        }
         drop(responses);
-        assert_eq!(next_abandoned(&mut submissions).await, statement.handle);
+        assert_eq!(rows(&mut client, second_row).await, [[int(0)]]);
 
-        let mut late = tonic::Request::new(request(update, Vec::new()));
+        let mut late = tonic::Request::new(request(waits, Vec::new()));
         // Said to the server alone: a client that kept it would be the first to say so.
-        late.metadata_mut().insert("grpc-timeout", "400m".parse().unwrap());
+        late.metadata_mut().insert("grpc-timeout", "2S".parse().unwrap());
         let mut responses = client.query(late).await.unwrap().into_inner();
-        let (statement, _answer) = next_statement(&mut submissions).await;
-        let deadline = statement.options.deadline.unwrap();
-        assert!(deadline > Duration::ZERO && deadline <= Duration::from_millis(350), "{deadline:?}");
-        assert!(next(&mut responses).await.unwrap().is_some(), "BEGIN");
-        // Whoever is to keep that deadline does not.
-        let status = next(&mut responses).await.unwrap_err();
-        assert_eq!((status.code(), status.metadata().get("twofold-code")), (Code::DeadlineExceeded, None));
-        assert_eq!(next_abandoned(&mut submissions).await, statement.handle);
+        let status = loop {
+            match next(&mut responses).await {
+                Ok(heard) => assert!(heard.is_some()),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
+        assert_eq!(rows(&mut client, second_row).await, [[int(0)]]);
     });
 }
 
 #[test]
 fn max_execution_time_ends_a_wait() {
-    by_hand(async |mut client, mut submissions| {
+    test(async |mut client, _, _| {
+        let _holder = lock_first_row(&mut client).await;
         let (requests, receiver) = mpsc::channel(10);
         let mut responses = client.query_session(ReceiverStream::new(receiver)).await.unwrap().into_inner();
-        let select =
-            "SELECT /*+ MAX_EXECUTION_TIME(500) */ flags FROM twofold.memcached WHERE `key` = 'a' FOR UPDATE";
-        requests.send(request(&format!("BEGIN; {select}"), Vec::new())).await.unwrap();
-        let (waiting, _answer) = next_statement(&mut submissions).await;
-        assert!(next(&mut responses).await.unwrap().is_some(), "BEGIN");
+        let waits = "BEGIN; UPDATE d.t SET n = 9 WHERE id = 2; SELECT /*+ MAX_EXECUTION_TIME(500) */ n FROM d.t WHERE id = 1 FOR UPDATE";
+        requests.send(request(waits, Vec::new())).await.unwrap();
+        for _ in 0..2 {
+            assert_eq!(next(&mut responses).await.unwrap().unwrap().outcome.error, None);
+        }
         let error = next(&mut responses).await.unwrap().unwrap().outcome.error.unwrap();
         assert!(format!("{error:?}").contains("3024"), "{error:?}");
         requests.send(request("COMMIT", Vec::new())).await.unwrap();
-        let (commit, _answer) = next_statement(&mut submissions).await;
-        assert_eq!((commit.handle, commit.end), (waiting.handle, End::Commit));
+        assert_eq!(next(&mut responses).await.unwrap().unwrap().outcome.error, None);
+        assert_eq!(rows(&mut client, "SELECT n FROM d.t WHERE id = 2").await, [[int(9)]]);
     });
 }
 
 #[test]
 fn a_large_result_waits_for_its_reader() {
-    counted(async |mut client, handed_out| {
+    let cluster = Real::new();
+    let handed_out = cluster.handed_out.clone();
+    twofold_runtime::thread::runtime().unwrap().block_on(async {
+        let mut client =
+            TwofoldClient::new(serve(cluster.start().await).await).max_decoding_message_size(64 << 20);
         large_reads(&mut client, 0).await;
         // 128 rows of a megabyte.
         let all = "SELECT a.value FROM twofold.memcached a, twofold.memcached b WHERE b.`key` <= 'h'";

@@ -233,7 +233,7 @@ fn a_change_of_the_catalog_goes_to_whoever_leads_and_is_answered_when_it_is_know
     let catalog = Catalog { version: 4, tables: vec![table("t")], next_table: 2, ..Catalog::default() };
     net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &catalog));
     assert_eq!(net.answers(), [(7, Answer::Catalog(CatalogVersion { begun: 0, number: 4 }))]);
-    net.submit(8, Request::Change(CatalogChange::DropTable("t".into())));
+    net.submit(8, Request::Change(CatalogChange::CreateTable(table("u"))));
     assert!(change(&mut net, FIRST).is_some());
     answer_change(&mut net, FIRST, 1, Err(Error::new(ErrorCode::NotSupported, "so")));
     assert_eq!(net.failure().error.code, ErrorCode::NotSupported);
@@ -247,7 +247,8 @@ fn a_change_waits_until_the_cluster_version_is_known() {
     net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
     net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
     net.effects.clear();
-    net.submit(7, Request::Change(rename(&[("t", "u")])));
+    let durable = Table { durability: Some(twofold_proto::Durability::Memory), ..table("t") };
+    net.submit(7, Request::Change(CatalogChange::CreateTable(durable)));
     assert_eq!(net.answers(), []);
     net.see_view(vec![member(11, life(11, 1), 1)]);
     net.effects.clear();
@@ -277,14 +278,16 @@ fn a_change_that_was_lost_and_had_been_done_is_done() {
         };
         net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &catalog));
         net.pass(1);
-        assert!(change(&mut net, SECOND).or(change(&mut net, FIRST)).is_some());
-        let stage = net.client.changes[&0].due();
-        assert!(stage > net.now);
-        for from in [FIRST, SECOND] {
-            answer_change(&mut net, from, 0, Err(Error::new(ErrorCode::TableExists, "table t is there")));
+        // The barrier shows that the lost request can no longer take effect.
+        assert_eq!(next_change(&mut net), Some(rename(&[])));
+        answer_change(&mut net, SECOND, 0, Ok(5));
+        publish(&mut net, &Catalog { version: 5, ..catalog });
+        if next_change(&mut net).is_some() {
+            answer_change(&mut net, SECOND, 0, Err(Error::new(ErrorCode::TableExists, "table t is there")));
         }
+
         match net.answer() {
-            Answer::Catalog(CatalogVersion { begun: 0, number: 4 }) => assert!(already),
+            Answer::Catalog(CatalogVersion { begun: 0, number: 5 }) => assert!(already),
             Answer::Failed(failure) => {
                 assert_eq!((failure.error.code, already), (ErrorCode::TableExists, false))
             }
@@ -444,12 +447,12 @@ fn a_change_that_nobody_takes_fails_in_the_end() {
         let link = net.to(from);
         net.disconnect(link);
     }
-    net.submit(7, Request::Change(CatalogChange::DropTable("t".into())));
+    net.submit(7, Request::Change(CatalogChange::CreateTable(table("t"))));
     net.pass(30_000);
     assert_eq!(net.failure().error.code, ErrorCode::NoLeader);
     let link = net.to(FIRST);
     net.connect(link);
-    net.submit(8, Request::Change(CatalogChange::DropTable("t".into())));
+    net.submit(8, Request::Change(CatalogChange::CreateTable(table("t"))));
     assert!(change(&mut net, FIRST).is_some());
     net.pass(30_000);
     assert_eq!(net.failure().error.code, ErrorCode::OutcomePending);
