@@ -27,6 +27,8 @@ const TIME: u8 = 10;
 const WIDE: u8 = 11;
 /// From cluster version 25.
 const JSON: u8 = 12;
+/// From cluster version 25.
+const INVALID_MEMBER: u8 = 13;
 
 /// Appends a batch.
 pub fn put_batch(batch: &Batch, out: &mut Vec<u8>) {
@@ -94,6 +96,7 @@ pub(crate) fn put_datum(value: &Datum, out: &mut Vec<u8>) {
             put_bytes(&value.digit_bytes(), out);
             out.put_varint(value.scale());
         }
+        _ if value.is_invalid_member() => out.push(INVALID_MEMBER),
         Datum::Json(_, marked) => {
             out.push(JSON);
             put_bytes(marked.as_bytes(), out);
@@ -123,6 +126,7 @@ pub(crate) fn read_datum(reader: &mut Reader<'_>) -> Result<Datum, Malformed> {
         },
         TEXT => Datum::Text(read_text(reader)?.to_owned()),
         JSON => typed::datum(read_text(reader)?.to_owned()),
+        INVALID_MEMBER => Datum::invalid_member(),
         BINARY => Datum::Binary(read_bytes(reader)?.to_vec()),
         DATE => Datum::Date(read_signed(reader)?.try_into().map_err(|_| Malformed("value: date"))?),
         DATE_TIME => Datum::DateTime(read_signed(reader)?),

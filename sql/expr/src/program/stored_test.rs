@@ -11,6 +11,7 @@ use super::{
 use crate::{
     expression::{Binary, Unary, evaluate::holds, tree::Expr},
     temporal::DAY,
+    value::is_stored_invalid_member,
 };
 
 #[derive(Debug)]
@@ -93,7 +94,8 @@ impl StoredTest {
                 Some(holds(*operator, left.integer(row)?.cmp(&right.integer(row)?)))
             }
             StoredTest::Text { column, test, wanted } => {
-                Some(test.holds(column.bytes(row)?, usage)? == *wanted)
+                let text = column.bytes(row).filter(|text| !is_stored_invalid_member(text))?;
+                Some(test.holds(text, usage)? == *wanted)
             }
             StoredTest::Numbers { column, sorted, wanted } => {
                 usage.cost += 4 * UNIT;
