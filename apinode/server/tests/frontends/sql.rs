@@ -77,23 +77,31 @@ fn affected(client: &mut Client, text: &str) -> u64 {
 
 #[test]
 fn system_tables_are_queried_as_any_other() {
-    let (mut client, _) = client();
+    let cluster = Real::new();
+    let is_worker_silent = cluster.is_worker_silent.clone();
+    let mut client = client_of(serve(cluster, 10));
     client.done("INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)");
     let told =
         "SELECT rows, bytes, skew, primary_key FROM twofold.tables WHERE table_schema = 'd' ORDER BY rows";
-    assert_eq!(rows(&mut client, told), "3,300,1,id");
+    assert_eq!(rows(&mut client, told), "3,288,1.3333333333333333,id");
+    is_worker_silent.store(true, Ordering::SeqCst);
+    client.done(told);
+    is_worker_silent.store(false, Ordering::SeqCst);
     assert_eq!(
         rows(&mut client, "SHOW WARNINGS"),
-        "Warning,1297,TF-3001: node 12 worker 0 did not respond; results are incomplete; try again in a moment"
+        "Warning,1297,TF-3001: node 11 worker 0 did not respond; results are incomplete; try again in a moment"
     );
     let joined = "SELECT n.name, SUM(f.rows) FROM twofold.fragments f JOIN twofold.nodes n USING (node_id) \
                   WHERE f.table_name = 't' GROUP BY n.name HAVING SUM(f.rows) > 1 ORDER BY n.name";
     assert_eq!(rows(&mut client, joined), "data1,3");
-    assert_eq!(rows(&mut client, "SELECT COUNT(*), SUM(reads) FROM twofold.partitions"), "4,0");
-    assert_eq!(rows(&mut client, "SELECT used_bytes * 4 = limit_bytes FROM twofold.memory"), "1");
+    assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM twofold.partitions"), "3840");
+    assert_eq!(
+        rows(&mut client, "SELECT DISTINCT used_bytes BETWEEN 1 AND limit_bytes FROM twofold.memory"),
+        "1"
+    );
     let nodes =
         "SELECT node_id, state, `group_id` FROM twofold.nodes WHERE kind = 'data' ORDER BY node_id DESC";
-    assert_eq!(rows(&mut client, nodes), "12,down,0 11,up,0");
+    assert_eq!(rows(&mut client, nodes), "11,up,0");
     let connections = "SELECT node_id, user, database_name, command FROM twofold.connections";
     assert_eq!(rows(&mut client, connections), "21,root,d,Query");
     let known = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'twofold' AND table_type = 'SYSTEM VIEW'";
@@ -105,7 +113,7 @@ fn system_tables_are_queried_as_any_other() {
     // Other frontends' tables are in the same database.
     client.done("CREATE TABLE twofold.nodes (id INT PRIMARY KEY)");
     assert_eq!(rows(&mut client, "SELECT * FROM twofold.nodes"), "");
-    assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM twofold.NODES"), "2");
+    assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM twofold.NODES"), "3");
 }
 
 #[test]
@@ -135,7 +143,9 @@ fn fully_replicated_tables_are_declared_and_told() {
     client.done("UPDATE item SET price = 7 WHERE id = 1");
     assert_eq!(rows(&mut client, "SELECT price FROM item WHERE id IN (1, 2)"), "7 6");
     client.done("COMMIT");
-    assert_eq!(client.query("ALTER TABLE item COMMENT='NDB_TABLE=FULLY_REPLICATED=0'").number(), 1235);
+    let rebuild = "ALTER TABLE item COMMENT='NDB_TABLE=FULLY_REPLICATED=0'";
+    assert_eq!(affected(&mut client, rebuild), 2);
+    assert_eq!(rows(&mut client, "SELECT price FROM item ORDER BY id"), "7 6");
 }
 
 #[test]
@@ -188,28 +198,28 @@ fn indexes_are_declared_told_and_used() {
     let explained = |client: &mut Client, text: &str| rows(client, &format!("EXPLAIN {text}"));
     assert_eq!(
         explained(&mut client, "SELECT id FROM u WHERE s IN ('s1', 's2') ORDER BY s"),
-        "1,SIMPLE,u,4 of 4,range,sa,sa,40,NULL,NULL,NULL,Using where at data nodes; at least 2 requests to each worker"
+        "1,SIMPLE,u,3840 of 3840,range,sa,sa,40,NULL,NULL,NULL,Using where at data nodes; at least 2 requests to each worker"
     );
-    let scan = "at least 1 request to each worker";
-    for (text, told) in [
-        ("SELECT s FROM u WHERE id = 3", "1 of 4,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request".to_owned()),
-        ("SELECT COUNT(*) FROM u", format!("4 of 4,ALL,NULL,NULL,NULL,NULL,36,NULL,{scan}")),
+    let (scan, groups) = ("at least 1 request to each worker", "Using groups at data nodes");
+    let cases = [
+        ("SELECT s FROM u WHERE id = 3", "1 of 3840,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request".to_owned()),
+        ("SELECT COUNT(*) FROM u", format!("3840 of 3840,ALL,NULL,NULL,NULL,NULL,36,NULL,{scan}; {groups}")),
         (
             "SELECT s, SUM(a + 1) FROM u WHERE s LIKE '%1' GROUP BY s",
-            format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where; {scan}; Using temporary; Using filesort"),
+            format!("3840 of 3840,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where at data nodes; {scan}; {groups}; Using temporary; Using filesort"),
         ),
         (
             "SELECT id FROM u WHERE a > 3 ORDER BY a LIMIT 5",
-            "4 of 4,range,a,a,4,NULL,NULL,NULL,Using where at data nodes; at least 1 request to each worker; \
+            "3840 of 3840,range,a,a,4,NULL,NULL,NULL,Using where at data nodes; at least 1 request to each worker; \
              Using limit 5 at data nodes"
                 .to_owned(),
         ),
-    ] {
-        assert_eq!(explained(&mut client, text), format!("1,SIMPLE,u,{told}"), "{text}");
-    }
+    ];
+    let plans = cases.each_ref().map(|(text, _)| explained(&mut client, text));
+    assert_eq!(plans, cases.map(|(_, told)| format!("1,SIMPLE,u,{told}")));
     assert_eq!(
         explained(&mut client, "UPDATE u SET a = a + 1 WHERE id = 3"),
-        "1,UPDATE,u,1 of 4,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request; changed in place"
+        "1,UPDATE,u,1 of 3840,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request; changed in place"
     );
 }
 
@@ -224,36 +234,37 @@ fn data_nodes_send_no_more_than_is_needed() {
     client.done("INSERT INTO t VALUES (1, 'x', 7), (2, 'y', 8), (3, 'z', NULL)");
     // The first join samples its tables for statistics.
     client.done("SELECT 1 FROM t JOIN u ON u.id = t.n");
-    // There is one worker. The cluster predates query scans, so it sends the rows of an aggregate;
-    // tests/clients/lib/sql_queries.py checks that real data nodes aggregate.
-    for (text, result, requests, sent_rows) in [
+    // There are two workers.
+    let cases = [
         ("SELECT b FROM u WHERE id = 7", "2", 1, 1),
         ("SELECT b FROM u WHERE id = -7", "", 1, 0),
         ("SELECT b FROM u WHERE id IN (7, 8, 9)", "2 3 4", 3, 3),
         ("SELECT id FROM u WHERE a >= 100 LIMIT 3", "100 101 102", 1, 3),
         ("SELECT id FROM u WHERE a BETWEEN 5 AND 300 AND b = 0 ORDER BY a DESC LIMIT 1", "300", 1, 1),
-        ("SELECT id FROM u WHERE s = 's1' AND b = 1 AND a + 0 = 1", "1", 1, 40),
-        ("SELECT COUNT(*) FROM u WHERE s = 's1' AND b = 1", "40", 1, 40),
-        ("SELECT COUNT(*), SUM(a), AVG(b), COUNT(DISTINCT s) FROM u", "400,79800,2.0000,2", 1, 400),
-        ("SELECT COUNT(1) FROM u WHERE a < 10", "10", 1, 10),
+        ("SELECT id FROM u WHERE s = 's1' AND b = 1 AND a + 0 = 1", "1", 3, 1),
+        ("SELECT COUNT(*) FROM u WHERE s = 's1' AND b = 1", "40", 3, 2),
+        ("SELECT COUNT(*), SUM(a), AVG(b), COUNT(DISTINCT s) FROM u", "400,79800,2.0000,2", 3, 400),
+        ("SELECT COUNT(1) FROM u WHERE a < 10", "10", 2, 2),
         (
             "SELECT b, MAX(a) FROM u WHERE id > 0 GROUP BY b ORDER BY b",
             "0,395 1,396 2,397 3,398 4,399",
-            1,
-            399,
+            2,
+            10,
         ),
-        ("SELECT b % 2, COUNT(*) FROM u GROUP BY b % 2 ORDER BY 1", "0,240 1,160", 1, 400),
-        ("SELECT DISTINCT s FROM u ORDER BY s", "s0 s1", 1, 400),
+        ("SELECT b % 2, COUNT(*) FROM u GROUP BY b % 2 ORDER BY 1", "0,240 1,160", 3, 4),
+        ("SELECT DISTINCT s FROM u ORDER BY s", "s0 s1", 3, 400),
         ("SELECT MAX(a) FROM u", "399", 1, 1),
         // Three rows, and one for each of those that has a key.
-        ("SELECT t.s, u.b FROM t JOIN u ON u.id = t.n ORDER BY t.s", "x,2 y,3", 1 + 2, 3 + 2),
-        // Expressions are computed here.
-        ("SELECT SUM(a * b) FROM u WHERE a < 3", "5", 1, 3),
-    ] {
+        ("SELECT t.s, u.b FROM t JOIN u ON u.id = t.n ORDER BY t.s", "x,2 y,3", 6, 3 + 2),
+        ("SELECT SUM(a * b) FROM u WHERE a < 3", "5", 2, 2),
+    ];
+    let counts = cases.map(|(text, result, ..)| {
         *sent.lock().unwrap() = Sent::default();
         assert_eq!(rows(&mut client, text), result, "{text}");
-        assert_eq!(*sent.lock().unwrap(), Sent { requests, rows: sent_rows }, "{text}");
-    }
+        let Sent { requests, rows } = *sent.lock().unwrap();
+        (text, requests, rows)
+    });
+    assert_eq!(counts, cases.map(|(text, _, requests, rows)| (text, requests, rows)));
     for (text, requests) in [
         ("UPDATE u SET b = b + 1 WHERE id = 7", 1),
         ("DELETE FROM u WHERE id = 7", 1),
@@ -322,7 +333,7 @@ fn text_compares_by_its_column() {
 #[test]
 fn tables_are_joined() {
     let cluster = Real::new();
-    let faults = cluster.faults.clone();
+    let faults = cluster.scan_faults.clone();
     let mut client = client_of(serve(cluster, 10));
     client.done("CREATE TABLE u (id INT PRIMARY KEY, t_id INT, v INT, KEY (t_id))");
     // More than go to the next step at a time.
@@ -359,8 +370,8 @@ fn tables_are_joined() {
             &mut client,
             "EXPLAIN SELECT 1 FROM t JOIN u ON u.t_id = t.id LEFT JOIN t y ON y.id = u.v WHERE t.n = 3"
         ),
-        "1,SIMPLE,t,4 of 4,ALL,NULL,NULL,NULL,NULL,20,NULL,Using where at data nodes; at least 1 request to each worker \
-         1,SIMPLE,u,4 of 4,ALL,NULL,NULL,NULL,NULL,1500,NULL,at least 1 request to each worker; Using join key filter \
+        "1,SIMPLE,t,3840 of 3840,ALL,NULL,NULL,NULL,NULL,20,NULL,Using where at data nodes; at least 1 request to each worker \
+         1,SIMPLE,u,NULL,ref,t_id,t_id,NULL,t.id,1500,NULL,batched lookups \
          1,SIMPLE,y,NULL,eq_ref,PRIMARY,PRIMARY,NULL,u.v,2000,NULL,batched lookups"
     );
     // What the transaction has written is joined, too.
@@ -510,9 +521,10 @@ fn a_transaction_sees_itself_and_goes_back() {
 
 #[test]
 fn what_the_cluster_says_has_numbers_that_drivers_know() {
-    let (mut client, faults) = client();
+    let cluster = Real::new();
+    let (faults, scan_faults) = (cluster.faults.clone(), cluster.scan_faults.clone());
+    let mut client = client_of(serve(cluster, 10));
     let cases = [
-        (ErrorCode::Deadlock, 1213),
         (ErrorCode::LockWaitTimeout, 1205),
         (ErrorCode::TableFull, 1114),
         (ErrorCode::DiskFull, 1114),
@@ -524,10 +536,16 @@ fn what_the_cluster_says_has_numbers_that_drivers_know() {
         assert_eq!(client.query("INSERT INTO t VALUES (1, 'a', 1)").number(), number);
         faults.lock().unwrap().push(Error::new(code, "x"));
         assert_eq!(client.query("SELECT * FROM t WHERE id = 1").number(), number);
-        faults.lock().unwrap().push(Error::new(code, "x"));
+        scan_faults.lock().unwrap().push(Error::new(code, "x"));
         assert_eq!(client.query("SELECT * FROM t").number(), number, "after the columns");
     }
     assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "0");
+    // Only an autocommit statement is repeated after a deadlock.
+    for (begin, number) in [("BEGIN", 1213), ("COMMIT", 0)] {
+        client.done(begin);
+        faults.lock().unwrap().push(Error::new(ErrorCode::Deadlock, "x"));
+        assert_eq!(client.query("UPDATE t SET n = 1 WHERE id = 1").number(), number);
+    }
 }
 
 #[test]

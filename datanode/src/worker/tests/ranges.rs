@@ -1,6 +1,6 @@
 //! Range locks: who reads many rows, and who writes among them.
 
-use twofold_proto::{message::TransactionRef, operation::range_lock::LockedRange, time::Duration};
+use twofold_proto::{operation::range_lock::LockedRange, time::Duration};
 
 use super::*;
 

@@ -10,8 +10,8 @@ use std::{
 
 use serde_json::Value;
 use twofold_cluster_tests::{Cluster, binary, eventually, run};
-use twofold_proto::{catalog::Definitions, format::ClusterVersion};
-use twofold_storage::disk::{catalog_log::Base, manifest::Manifest};
+use twofold_proto::format::ClusterVersion;
+use twofold_storage::disk::manifest::Manifest;
 
 use crate::{
     backup_commands::{Backups, ONE_NODE},

@@ -5,12 +5,15 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use tokio::{sync::watch, task::spawn_local};
+use tokio::{
+    sync::{oneshot, watch},
+    task::spawn_local,
+};
 use twofold_client_driver::{
     connect::{Connect, connect},
     find::Found,
@@ -18,6 +21,7 @@ use twofold_client_driver::{
 };
 use twofold_cluster_client::request::{Answer, End, Request, Statement};
 use twofold_cluster_tests::Cluster;
+use twofold_expr::program::Reply;
 use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
     message::CatalogChange,
@@ -43,6 +47,8 @@ pub struct Real {
     /// The changes that are made before anything is served.
     pub changes: Vec<CatalogChange>,
     pub faults: Faults,
+    /// Like `faults`, for the steps of scans only. A scan takes its metadata lock first.
+    pub scan_faults: Faults,
     /// The results that have been answered and not written yet.
     pub handed_out: HandedOut,
     pub sent: Arc<Mutex<Sent>>,
@@ -50,6 +56,8 @@ pub struct Real {
     pub stays: Arc<AtomicUsize>,
     /// Tables that another API node truncates, one just before each of the next requests.
     pub truncations: Arc<Mutex<Vec<&'static str>>>,
+    /// Whether the reports of the first worker are lost.
+    pub is_worker_silent: Arc<AtomicBool>,
 }
 
 impl Real {
@@ -66,8 +74,21 @@ impl Real {
             clusters.push_front((running, cluster));
             clusters.truncate(CLUSTERS_MAX);
         });
-        let (scan_time, changes, faults, handed_out, sent, stays, truncations) = Default::default();
-        Real { management, lifetime, scan_time, changes, faults, handed_out, sent, stays, truncations }
+        let (scan_faults, scan_time, changes, faults, handed_out, sent, stays, truncations, is_worker_silent) =
+            Default::default();
+        Real {
+            management,
+            scan_faults,
+            lifetime,
+            scan_time,
+            changes,
+            faults,
+            handed_out,
+            sent,
+            stays,
+            truncations,
+            is_worker_silent,
+        }
     }
 
     /// Replaces the cluster that this thread has started last by an empty one of the same name.
@@ -81,8 +102,19 @@ impl Real {
         });
     }
 
-    /// Connects as the API node, in tasks of this thread.
-    pub async fn start(mut self) -> Handle {
+    /// Connects as the API node. The client gets a thread of its own, because requests from its thread would bypass the relay.
+    pub async fn start(self) -> Handle {
+        let (sender, receiver) = oneshot::channel();
+        twofold_runtime::thread::spawn("client", move || async move {
+            let mut lifetime = self.lifetime.clone();
+            assert!(sender.send(self.connect().await).is_ok());
+            lifetime.changed().await.unwrap_err();
+        })
+        .unwrap();
+        receiver.await.unwrap()
+    }
+
+    async fn connect(mut self) -> Handle {
         let found = Found::find_blocking(
             &[self.management.clone()],
             &Credentials::default(),
@@ -112,6 +144,7 @@ impl Real {
                     continue;
                 }
             };
+            let mut fault = None;
             let (requests, delay) = match unscoped(&request) {
                 Request::Statement(Statement { operations, end: End::Stay, undo: false, .. })
                     if operations.count == 0 =>
@@ -126,13 +159,14 @@ impl Real {
                     (operations.count.into(), Duration::ZERO)
                 }
                 Request::ScanStep { .. } | Request::RangeStep(_) | Request::QueryStep(_) => {
+                    fault = self.scan_faults.lock().unwrap().pop();
                     (1, self.scan_time)
                 }
                 Request::Change(_) => (1, Duration::ZERO),
                 _ => (0, Duration::ZERO),
             };
             // A session refreshes its settings at any time, which must not use up a fault.
-            if let Some(error) = self.faults.lock().unwrap().pop_if(|_| requests > 0) {
+            if let Some(error) = fault.or_else(|| self.faults.lock().unwrap().pop_if(|_| requests > 0)) {
                 reply.send(Answer::Failed(error.into()));
                 continue;
             }
@@ -141,13 +175,21 @@ impl Real {
                 client.submit(Request::Change(CatalogChange::TruncateTable(name.into()))).await;
             }
             let (client, sent) = (client.clone(), self.sent.clone());
+            let is_worker_silent = self.is_worker_silent.load(Ordering::SeqCst);
             spawn_local(async move {
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
-                let answer = client.submit(request).await;
+                let mut answer = client.submit(request).await;
+                if let (Answer::Inspected(inspected), true) = (&mut answer, is_worker_silent) {
+                    inspected.reports.values_mut().take(1).for_each(|report| *report = None);
+                }
+                let rows = match &answer {
+                    Answer::Query(step) => Reply::decode(&step.reply).map_or(0, |reply| reply.rows.len()),
+                    other => rows_in(other),
+                };
                 let mut sent = sent.lock().unwrap();
-                (sent.requests, sent.rows) = (sent.requests + requests, sent.rows + rows_in(&answer));
+                (sent.requests, sent.rows) = (sent.requests + requests, sent.rows + rows);
                 reply.send(answer);
             });
         }

@@ -90,7 +90,7 @@ fn wait_until_no_files(spill: &Spill) {
 const LARGE: [&str; 4] = [
     "SELECT id, k FROM big ORDER BY k DESC, id",
     "SELECT k, COUNT(*), SUM(id) FROM big GROUP BY k",
-    "SELECT DISTINCT k FROM big",
+    "SELECT DISTINCT k, t.id FROM big, t WHERE t.id < 3",
     "SELECT a.id, b.id FROM big a JOIN big b ON a.k = b.k",
 ];
 

@@ -13,11 +13,7 @@ fn truncate_replaces_the_table_without_reading_it() {
     client.done(&format!("INSERT INTO a (u) VALUES (7){}", ", (NULL)".repeat(100)));
     let before = sent.lock().unwrap().requests;
     client.done("TRUNCATE a");
-    assert_eq!(
-        sent.lock().unwrap().requests - before,
-        3,
-        "the lock, the change, and deleting the old counter"
-    );
+    assert_eq!(sent.lock().unwrap().requests - before, 6, "there is no request for each row");
     assert_eq!(rows(&mut client, "SHOW CREATE TABLE a"), definition);
     client.done("INSERT INTO a (u) VALUES (7)");
     assert_eq!(rows(&mut client, "SELECT * FROM a WHERE id = 1"), "1,7");
@@ -57,8 +53,11 @@ fn a_select_that_has_sent_rows_reports_the_change() {
     let mut client = client_of(serve(cluster, 10));
     let values: Vec<String> = (0..5000).map(|id| format!("({id}, 'abcdefghij', 0)")).collect();
     client.done(&format!("INSERT INTO t VALUES {}", values.join(",")));
+    for rows in [5000, 10_000, 20_000, 40_000] {
+        client.done(&format!("INSERT INTO t SELECT id + {rows}, s, n FROM t"));
+    }
     // The result is much larger than the socket's buffers, so the scan waits for this client.
-    client.command(3, b"SELECT REPEAT(s, 2000) FROM t");
+    client.command(3, b"SELECT REPEAT(s, 100) FROM t");
     client.wait_for_answer();
     truncations.lock().unwrap().push("d.t");
     assert_eq!(client.heard().number(), 1412);

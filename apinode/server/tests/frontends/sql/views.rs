@@ -19,12 +19,15 @@ fn definitions_recreate_the_view() {
         &mut client,
         "CREATE VIEW v AS SELECT *\nFROM t; CREATE DATABASE e; CREATE VIEW e.w AS SELECT (SELECT id FROM t)",
     );
-    let columns = "SELECT `t`.`id`, `t`.`s`, `t`.`n`";
-    assert_eq!(definition(&mut client, "v"), format!("{prefix} `v` AS {columns} FROM t"));
+    let query = |t: &str| format!("select {t}.`id` AS `id`,{t}.`s` AS `s`,{t}.`n` AS `n` from {t}");
+    assert_eq!(definition(&mut client, "v"), format!("{prefix} `v` AS {}", query("`t`")));
     run(&mut client, "USE e");
-    assert_eq!(definition(&mut client, "d.v"), format!("{prefix} `d`.`v` AS {columns} FROM `d`.t"));
+    assert_eq!(definition(&mut client, "d.v"), format!("{prefix} `d`.`v` AS {}", query("`d`.`t`")));
     let shown = definition(&mut client, "w");
-    assert_eq!(shown, format!("{prefix} `w` (`(SELECT id FROM t)`) AS SELECT (SELECT id FROM `d`.t)"));
+    assert_eq!(
+        shown,
+        format!("{prefix} `w` AS select (select `d`.`t`.`id` from `d`.`t`) AS `(SELECT id FROM t)`")
+    );
     run(&mut client, &format!("DROP VIEW w; {shown}"));
     assert_eq!(definition(&mut client, "w"), shown);
     assert_eq!(client.done("SHOW CREATE TABLE w").texts()[0][1], shown);
@@ -83,7 +86,7 @@ fn privileges_follow_sql_security() {
     for view in ["plain", "nested", "wrapper"] {
         assert_eq!(bob.query(&format!("SELECT * FROM {view}")).number(), 1356, "{view}");
     }
-    assert_eq!(rows(&mut root, "SELECT * FROM r.plain"), "2");
+    assert_eq!(root.query("SELECT * FROM r.plain").number(), 1356, "the definer's privileges count");
     run(&mut root, "CREATE VIEW hidden AS SELECT 1; CREATE VIEW twofold.tables AS SELECT s FROM d.t");
     run(&mut root, "CREATE VIEW accounts AS SELECT * FROM mysql.user");
     assert_eq!(root.query("DELETE FROM accounts").number(), 1044);
