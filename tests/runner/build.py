@@ -76,7 +76,7 @@ class Build:
 
 def build(layers: set[str]) -> Build:
     """Builds what the layers need. `lint` needs all test code."""
-    programs = ["--bins", "--examples"] if layers - {"unit", "model", "sim"} else []
+    programs = ["--bins", "--examples"] if layers - {"model", "sim"} else []
     named = [f"--test={target}" for (_, target), layer in TARGET_LAYERS.items() if layers & {layer, "lint"}]
     result = Build()
     # --tests omits the process tests and overrides --test, so it needs its own invocation.

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from build import WORKSPACE, TestBinary, cargo_environment
 from jobs import Job, Lane
+from policy import CLUSTER_UNITS, matches
 
 LAYERS = {
     "lint": "rustfmt, clippy, shellcheck, ruff, mypy, the purity rules, the manual's links and the time budget",
@@ -180,11 +181,16 @@ def ignored_flags(binary: TestBinary) -> list[str]:
 
 
 def binary_jobs(binary: TestBinary) -> Iterator[Job]:
-    """One job for a binary of unit tests, and otherwise one for each test."""
+    """One job for the unit tests of a binary that start no cluster, and one for each other test."""
     command = [binary.path, *ignored_flags(binary)]
     if binary.layer == "unit":
         lane = Lane.COMPUTE if binary.crate in PURE_CRATES else Lane.SERIAL
-        yield Job(f"unit {binary.crate} {binary.target}", command, lane, Path(binary.crate), PREBUILT)
+        whole = Job(f"unit {binary.crate} {binary.target}", command, lane, Path(binary.crate), PREBUILT)
+        apart = [test for test in binary.tests() if matches(f"{whole.name} {test}", CLUSTER_UNITS)]
+        yield replace(whole, command=[*command, "--exact", *(f"--skip={test}" for test in apart)])
+        for test in apart:
+            name, single = f"{whole.name} {test}", [*command, "--exact", test]
+            yield replace(whole, name=name, command=single, lane=Lane.CLUSTER, sources=("apinode/mysql/", "sql/"))
         return
     for test in binary.tests():
         name = f"{binary.layer} {test}"

@@ -27,6 +27,9 @@ ALWAYS = (
     "processes client::every_kind_of_request",
 )
 
+# Exceptions to ALWAYS. Each of these tests starts a cluster.
+CLUSTER_UNITS = ("unit apinode/server frontends sql::*",)
+
 # Each with the reason why no rotation can hold it.
 SOAK_ONLY = {
     "fuzz *": "compiles the workspace again with coverage instrumentation",
@@ -67,4 +70,4 @@ def matches(name: str, patterns: Iterable[str]) -> bool:
 
 
 def rotates(name: str) -> bool:
-    return not matches(name, [*ALWAYS, *SOAK_ONLY])
+    return matches(name, CLUSTER_UNITS) or not matches(name, [*ALWAYS, *SOAK_ONLY])
