@@ -7,7 +7,10 @@ use twofold_cluster_client::request::{Answer, Results};
 use twofold_proto::{
     catalog::schema::{self, Schema},
     ids::TableId,
-    operation::result::{ResultCode, ResultHead, ReturnedRow},
+    operation::{
+        metadata_lock::NameCheck,
+        result::{ResultCode, ResultHead, ReturnedRow},
+    },
     row::encode_row,
 };
 
@@ -108,6 +111,9 @@ fn typed_writes_encode_as_named_ones() {
             assembled(records.iter().map(|record| typed.insert(record))).unwrap().operations.bytes,
             expected.bytes
         );
+        // A cluster adds the name check to each write.
+        let drafts = records.iter().map(|record| table.insert(named(record)).0);
+        let expected = Assembled::with_name_check(drafts, Some(NameCheck { catalog: 1 })).unwrap().operations;
         test(9, async |cluster, _, mut submissions| {
             let (results, ()) = tokio::join!(cluster.insert_batch(&typed, &records), async {
                 let (operations, reply) = next_batch(&mut submissions).await;

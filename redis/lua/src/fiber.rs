@@ -1,7 +1,7 @@
 //! Interpreters that run on a connection's own thread, each on a stack of its own.
 //!
 //! A switch to such a *fiber* costs far less than one to another thread, and a script switches twice for each command. But a fiber
-//! holds up all of the thread's connections, so a script that turns out to be [large](super::limits::FIBER_TIME) runs again in the
+//! holds up all of the thread's connections, so a script that turns out to be large runs again in the
 //! [pool](super::pool).
 
 use std::cell::{Cell, RefCell};

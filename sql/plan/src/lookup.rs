@@ -151,7 +151,7 @@ impl Lookup {
         Some(self.index.map_or(Places::Keys(encoded), |index| Places::Ranges(index, ranges)))
     }
 
-    /// Like [`Lookup::places`], but the entries of its unique index.
+    /// Like [`Lookup::places_of`], but the entries of its unique index.
     pub fn entries<'k>(
         &self,
         scan: &Scan,

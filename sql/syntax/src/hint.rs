@@ -28,7 +28,7 @@ pub(super) fn keep(comment: &[u8], statement: &mut Vec<u8>) {
     }
 }
 
-/// Whether a statement from [`keep`] can have hints.
+/// Whether a statement from `keep` can have hints.
 pub fn may_be_in(statement: &str) -> bool {
     memchr::memchr_iter(b'+', statement.as_bytes()).any(|at| statement.as_bytes()[..at].ends_with(b"/*"))
 }

@@ -12,7 +12,7 @@ pub const SMALL_REQUEST: usize = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Calls [`Reservation::resize_request`] until it succeeds, or for [`WAIT_MAX`].
+/// Calls [`Reservation::resize_request`] until it succeeds, or for `WAIT_MAX`.
 pub async fn reserve_request(reservation: &mut Reservation, bytes: usize) -> Result<(), Refusal> {
     let mut deadline = None;
     loop {

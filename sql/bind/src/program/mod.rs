@@ -1,6 +1,6 @@
 //! Stored procedures, functions and triggers. See `docs/reference/sql-programs.md`.
 //!
-//! [`Program::compile`] turns the catalog's text into a list of instructions, and a [`Machine`] steps through it. Neither runs
+//! [`Program::compile`] turns the catalog's text into a list of instructions, and a `Machine` steps through it. Neither runs
 //! SQL: the machine hands out the program's statements and expressions as tasks. They are parsed once and bound when they first
 //! run, with the program's variables as their parameters.
 
@@ -36,7 +36,7 @@ pub struct Program {
     pub parameters: Vec<(Mode, Arc<Variable>)>,
     /// The variable that receives a function's result.
     pub result: Option<Arc<Variable>>,
-    /// Its statements and expressions, as [`Task`] numbers them.
+    /// Its statements and expressions, as `Task` numbers them.
     pub statements: Vec<Parsed>,
     /// The number of its cursors.
     pub cursors: usize,

@@ -213,7 +213,7 @@ impl Binder<'_> {
         Ok(Purge { condition, check, skips_foreign_keys, former_partitioning: None })
     }
 
-    /// The check of [`Binder::check_coverage`], for the rows that a rebuild writes.
+    /// The check of `Binder::check_coverage`, for the rows that a rebuild writes.
     pub fn coverage_of(&self, table: &BoundTable) -> Result<Option<Expr>, SqlError> {
         let coverage = partitions_of(&table.schema)?.and_then(|partitions| partitions.coverage());
         coverage.map(|text| self.on_row(table, &text)).transpose()

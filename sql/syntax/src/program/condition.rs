@@ -90,7 +90,7 @@ pub fn signalled(state: &str) -> (Level, SqlError) {
     (level, SqlError { signal, ..SqlError::new(code, format!("Unhandled user-defined {kind} condition")) })
 }
 
-/// Sets one of [`CONDITION_ITEMS`]. A value that is too long is an error if `is_strict`, and is truncated otherwise.
+/// Sets one of `CONDITION_ITEMS`. A value that is too long is an error if `is_strict`, and is truncated otherwise.
 ///
 /// # Errors
 /// 1231 for NULL or an invalid error number, 1648 for a value that is too long.
