@@ -31,7 +31,7 @@ pub enum Command {
     },
     /// Activates the formats and features of the new release. Nodes cannot be rolled back afterwards.
     ///
-    /// Every configured node must be running the new release. From cluster version 24, the cluster keeps serving. If the command is
+    /// Every configured node must be running the new release. The cluster keeps serving. If the command is
     /// interrupted, run it again.
     Finalize,
 }

@@ -189,8 +189,8 @@ def binary_jobs(binary: TestBinary) -> Iterator[Job]:
         apart = [test for test in binary.tests() if matches(f"{whole.name} {test}", CLUSTER_UNITS)]
         yield replace(whole, command=[*command, "--exact", *(f"--skip={test}" for test in apart)])
         for test in apart:
-            name, single = f"{whole.name} {test}", [*command, "--exact", test]
-            yield replace(whole, name=name, command=single, lane=Lane.CLUSTER, sources=("apinode/mysql/", "sql/"))
+            name, exact = f"{whole.name} {test}", [*command, "--exact", test]
+            yield replace(whole, name=name, command=exact, lane=Lane.CLUSTER, sources=("apinode/mysql/", "sql/"))
         return
     for test in binary.tests():
         name = f"{binary.layer} {test}"
