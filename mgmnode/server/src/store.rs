@@ -76,6 +76,7 @@ fn delete_unfinished(directory: &Path) -> io::Result<()> {
 
 fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
+    make_private(to);
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
