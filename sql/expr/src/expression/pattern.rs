@@ -26,7 +26,12 @@ pub(super) struct Flags {
     pub dot_matches_all: bool,
     /// Whether only a line feed ends a line.
     pub unix_lines: bool,
+    /// Whether the text has one of [`RARE_LINE_BREAKS`]. Anchors at them need backtracking, which other texts are spared.
+    pub has_rare_line_breaks: bool,
 }
+
+/// These end a line in ICU, but not in the `regex` crate.
+const RARE_LINE_BREAKS: [char; 5] = ['\u{b}', '\u{c}', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// A regular expression, compiled.
 #[derive(Debug)]
@@ -57,15 +62,15 @@ impl Context<'_> {
     /// 1139 for one that makes no sense, or is too large.
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
         let flags = Flags { exact: self.collation().is_case_sensitive(), ..Flags::default() };
-        self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))?
+        self.with_regex(pattern, flags, text, |regex| regex.is_match(text))?
     }
 
-    /// Calls `search` with a regular expression that is small enough for a text of `length` bytes.
+    /// Calls `search` with a regular expression that is compiled for this text.
     pub(super) fn with_regex<T>(
         &self,
         pattern: &str,
-        flags: Flags,
-        length: usize,
+        mut flags: Flags,
+        text: &str,
         search: impl FnOnce(&Regex) -> T,
     ) -> Result<T, SqlError> {
         let wrong = |what: fmt::Arguments<'_>| {
@@ -74,8 +79,11 @@ impl Context<'_> {
         if pattern.len() > PATTERN_MAX {
             return wrong(format_args!("pattern of more than {PATTERN_MAX} bytes"));
         }
+        flags.has_rare_line_breaks = (flags.multi_line || pattern.starts_with("(?m)"))
+            && !flags.unix_lines
+            && text.contains(RARE_LINE_BREAKS);
         // Of texts that are about as long it is the same, so that it is hardly ever compiled again.
-        let size = (SEARCH_MAX / length.next_power_of_two()).min(PATTERN_BYTES_MAX);
+        let size = (SEARCH_MAX / text.len().next_power_of_two()).min(PATTERN_BYTES_MAX);
         let mut known = self.pattern.borrow_mut();
         let is_same =
             |known: &&Pattern| known.source == pattern && known.flags == flags && known.size <= size;
@@ -202,6 +210,13 @@ fn translate(pattern: &str, flags: Flags, looks_ahead: bool) -> Result<(String, 
             [b']', ..] => {
                 brackets = brackets.saturating_sub(1);
                 (1, "]")
+            }
+            [anchor @ (b'^' | b'$'), ..] if brackets == 0 && flags.has_rare_line_breaks => {
+                backtracks = true;
+                match anchor {
+                    b'^' => (1, r"(?:\A|(?:^|(?<=[\x0b\x0c\x{85}\p{Zl}\p{Zp}]))(?!\z))"),
+                    _ => (1, r"(?:$|(?=[\x0b\x0c\x{85}\p{Zl}\p{Zp}]))"),
+                }
             }
             // ICU's `$` also matches before a final line break.
             [b'$', ..] if brackets == 0 && !flags.multi_line => {

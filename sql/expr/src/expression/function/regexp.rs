@@ -60,7 +60,7 @@ impl<'c> Search<'c> {
                 _ => return Err(call.wrong_arguments()),
             }
         }
-        call.context.with_regex(&self.string(1), flags, self.subject.len(), search)?
+        call.context.with_regex(&self.string(1), flags, &self.subject, search)?
     }
 
     /// The offset of the position in the optional argument at `index`, which may be just past the end.

@@ -144,7 +144,7 @@ impl Validator<'_> {
     fn matches(&self, pattern: &str, text: &str) -> Result<Option<bool>, SqlError> {
         self.meter.step(PATTERN_STEPS + text.len())?;
         let flags = Flags { exact: true, ..Flags::default() };
-        self.context.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text)).ok().transpose()
+        self.context.with_regex(pattern, flags, text, |regex| regex.is_match(text)).ok().transpose()
     }
 
     fn accepts_string(&self, schema: &Json<'_>, text: &str) -> Verdict {
