@@ -37,6 +37,8 @@ pub struct Store {
     directory: PathBuf,
     /// Opening changes its files, so that of an older cluster is opened only for the first write.
     database: Option<Database>,
+    /// Takes the place of sled's lock until then.
+    lock: Option<File>,
     format: FormatFile,
     sync: Sync,
 }
@@ -74,6 +76,13 @@ fn delete_unfinished(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Takes the lock that sled takes, which also keeps out an earlier release.
+fn lock_database(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    file.try_lock().map_err(|error| io::Error::other(format!("could not acquire its lock: {error}")))?;
+    Ok(file)
+}
+
 fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     make_private(to);
@@ -105,11 +114,13 @@ impl Store {
         create_directory(&directory, &mut sync).map_err(&with_name)?;
         make_private(&directory);
         let format = FormatFile::check(&directory).map_err(&with_name)?;
-        let copy = directory.with_extension("copy");
+        let (path, copy) = (directory.join("db"), directory.with_extension("copy"));
+        let is_untouched = format.awaits_migration() && path.exists();
+        let lock = is_untouched.then(|| lock_database(&path)).transpose().map_err(&with_name)?;
         if copy.exists() {
             fs::remove_dir_all(&copy).map_err(named(&copy))?;
         }
-        let (stored, database) = if format.awaits_migration() && directory.join("db").exists() {
+        let (stored, database) = if is_untouched {
             copy_directory(&directory, &copy).map_err(named(&copy))?;
             let stored = Database::open(&copy, &mut sync).and_then(|database| database.read());
             fs::remove_dir_all(&copy).map_err(named(&copy))?;
@@ -120,7 +131,7 @@ impl Store {
             sync(&database.file)?;
             (stored, Some(database))
         };
-        Ok((Store { directory, database, format, sync }, stored))
+        Ok((Store { directory, database, lock, format, sync }, stored))
     }
 
     /// Carries out some writes, in their order; returns once they are on disk for good.
@@ -129,6 +140,7 @@ impl Store {
     /// If the disk fails. What is stored then is some of the writes, each whole or not at all; nothing more may be
     /// written.
     pub fn write(&mut self, writes: &[LogWrite]) -> io::Result<()> {
+        self.lock = None;
         let database = match &mut self.database {
             Some(database) => database,
             closed => closed.insert(Database::open(&self.directory, &mut self.sync)?),
@@ -354,9 +366,22 @@ mod tests {
         drop(Store::open(folder.path()).unwrap());
         let left = folder.path().join("register/snap.0000000000000000.generating");
         fs::write(&left, b"half").unwrap();
-        let (_, stored) = reopen(folder.path());
+        let (mut store, stored) = reopen(folder.path());
         assert_eq!(stored, Stored::default());
+        assert!(left.exists(), "a store that may be an older cluster's is unchanged until the first write");
+        store.write(&[]).unwrap();
         assert!(!left.exists());
+    }
+
+    #[test]
+    fn the_copy_of_an_older_store_is_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let [from, to] = ["from", "to"].map(|name| folder.path().join(name));
+        fs::create_dir_all(from.join("blobs")).unwrap();
+        copy_directory(&from, &to).unwrap();
+        for path in [&to, &to.join("blobs")] {
+            assert_eq!(fs::metadata(path).unwrap().mode() & 0o077, 0, "{}", path.display());
+        }
     }
 
     #[test]
@@ -366,8 +391,11 @@ mod tests {
         fs::write(&file, b"").unwrap();
         let Err(error) = Store::open(&file) else { panic!("a file was taken for a directory") };
         assert!(error.to_string().starts_with(&file.display().to_string()), "{error}");
-        let (_first, _) = Store::open(folder.path()).unwrap();
-        let Err(error) = Store::open(folder.path()) else { panic!("two have it open") };
-        assert!(error.to_string().contains("register"), "{error}");
+        // The first time it is new, and the second time it is read from a copy.
+        for _ in 0..2 {
+            let _first = reopen(folder.path());
+            let Err(error) = Store::open(folder.path()) else { panic!("two have it open") };
+            assert!(error.to_string().contains("register"), "{error}");
+        }
     }
 }
