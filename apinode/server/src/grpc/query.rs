@@ -219,6 +219,11 @@ impl Session<'_> {
             match self.request(request).await {
                 Ok(()) => {}
                 Err(Stop::Gone(_)) => break,
+                Err(Stop::Failed(error)) if self.is_ended_by_deadline(&error) => {
+                    self.runner.reset().await;
+                    let text = "the call exceeded its deadline, and its transaction was rolled back";
+                    return Err(sql_status(&Error::new(ErrorCode::Timeout, text).into(), self.statement));
+                }
                 Err(Stop::Failed(error)) if goes_on => {
                     let failure = sql_failure(&error, self.statement);
                     let mut token = token_bytes(failure.token);
@@ -243,6 +248,12 @@ impl Session<'_> {
         // Who hears that it is over finds nothing locked.
         self.runner.reset().await;
         Ok(())
+    }
+
+    /// A request that times out ends its transaction, which SQL reports as it does a deadlock.
+    fn is_ended_by_deadline(&self, error: &SqlError) -> bool {
+        error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::TransactionFailed)
+            && self.runner.deadline.is_some_and(|deadline| deadline <= Clock.now())
     }
 
     async fn request(&mut self, request: Script) -> Result<(), Stop> {
