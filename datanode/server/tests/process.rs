@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use twofold_ports::ReservedPort;
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
+    format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
     link::{
         HelloReply, Messages, Received,
@@ -103,7 +104,7 @@ impl Machine for Management {
                 assert!(matches!(reply, HelloReply::Accepted { .. }), "{hello:?} {reply:?}");
                 effects.push(Effect::Link(LinkEffect::Answer { connection, link: Some(id), reply }));
                 let link = self.links.get_mut(id).expect("just added");
-                link.send_control(Kind::ConfigOrd, &self.config);
+                link.send_versioned(Kind::ConfigOrd, ClusterVersion::OLDEST, &self.config);
                 link.send_control(Kind::ViewOrd, &self.view);
                 link.send_control(Kind::CatalogOrd, &Catalog::default());
             }

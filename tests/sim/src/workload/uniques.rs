@@ -132,7 +132,8 @@ impl Work for Uniques {
 
     fn tables(&self) -> Vec<Table> {
         let mut table = rows::table(TABLE, ColumnType::Text { max_chars: 700 });
-        table.columns[1].collation = Collation::AiCi;
+        // A cluster that has yet to be upgraded has only this variant.
+        table.columns[1].collation = Collation::ContractingAiCi;
         table.indexes = vec![
             Index::new("by key", vec![]),
             Index::new("by value", vec![1]),
@@ -214,7 +215,11 @@ mod tests {
         for value in [0, 1, 4, 5, 63, 64, 4096, 123_456_789] {
             let text = text(value);
             let letter = char::from(b'a' + entry(value) as u8).to_string();
-            assert_eq!(Collation::AiCi.sort_key(&text), Collation::AiCi.sort_key(&letter), "{value}");
+            assert_eq!(
+                Collation::ContractingAiCi.sort_key(&text),
+                Collation::ContractingAiCi.sort_key(&letter),
+                "{value}"
+            );
             assert_eq!(number(&Value::from(text)), value);
         }
     }
