@@ -16,20 +16,31 @@ PR_SET_CHILD_SUBREAPER = 36
 GRACE_SECONDS = 1
 
 
-def tree_cpu_seconds(root: int) -> float:
-    """The time used so far. The kernel discards the times of processes that die with a PID namespace, so only samples show those."""
+def tree_ticks(root: int) -> dict[int, int]:
+    """A process and its descendants, each with the clock ticks that it has used."""
     ticks, children = {}, defaultdict(list)
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
         with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
             children[int(fields[1])].append(pid)
             ticks[pid] = sum(map(int, fields[11:15]))
-    total, pending = 0, [root]
+    tree, pending = {}, [root]
     while pending:
         pid = pending.pop()
-        total += ticks.get(pid, 0)
+        tree[pid] = ticks.get(pid, 0)
         pending += children.pop(pid, [])
-    return total / os.sysconf("SC_CLK_TCK")
+    return tree
+
+
+def tree_cpu_seconds(root: int) -> float:
+    """The time used so far. The kernel discards the times of processes that die with a PID namespace, so only samples show those."""
+    return sum(tree_ticks(root).values()) / os.sysconf("SC_CLK_TCK")
+
+
+def kill_descendants(root: int) -> None:
+    for pid in tree_ticks(root).keys() - {root}:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
 
 
 def host_seconds() -> dict[str, float]:

@@ -1,5 +1,6 @@
 """Runs commands, logs their output and reports their results."""
 
+import math
 import os
 import re
 import shlex
@@ -46,6 +47,8 @@ class Job:
     environment: dict[str, str] = field(default_factory=dict)
     # Path prefixes. A recent change below one of them runs the job ahead of its rotation.
     sources: tuple[str, ...] = ()
+    # The elapsed seconds after which it is killed, and fails.
+    limit: float = math.inf
 
     @property
     def layer(self) -> str:
@@ -161,11 +164,16 @@ def execute(job: Job, idle: bool, log: Path) -> tuple[int, float]:
             stdout=output,
             stderr=output,
         )
-    sampled = 0.0
+    sampled, deadline, is_killed = 0.0, time.monotonic() + job.limit, False
     with ThreadPoolExecutor(1) as pool:
         reaped = pool.submit(reap, process)
         while wait([reaped], SAMPLE_SECONDS).not_done:
             sampled = max(sampled, accounting.tree_cpu_seconds(process.pid))
+            if is_killed := time.monotonic() > deadline:
+                accounting.kill_descendants(process.pid)
+    if is_killed:
+        with log.open("a") as output:
+            print(f"\nkilled after {job.limit:.0f} s", file=output)
     return process.returncode, max(sampled, reaped.result())
 
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 
 import checkout
 from accounting import host_seconds
@@ -17,13 +18,18 @@ from build import TARGET_DIR, build
 from jobs import Job, Lane, Outcome, Runner
 from layers import LAYERS, binary_jobs, script_jobs
 from options import parse_options
-from policy import ALWAYS, RANDOMIZED, SOAK_ONLY, matches, rotates
+from policy import ALWAYS, HUNG_SECONDS, RANDOMIZED, SOAK_ONLY, matches, rotates
 from results import Result, Results
 from schedule import BUDGET_SECONDS, ROTATIONS, UNRECORDED_SECONDS, Entry, rotation_of
 from selection import Selection
 from tally import Tally
 
 LOGS = TARGET_DIR / "test-logs"
+
+
+def limited(job: Job) -> Job:
+    can_block = job.lane in (Lane.SERIAL, Lane.CLUSTER) and not matches(job.name, SOAK_ONLY)
+    return replace(job, limit=HUNG_SECONDS) if can_block else job
 
 
 class Run:
@@ -168,7 +174,7 @@ class Run:
             return
         remaining = self.pending(job for job in jobs if job.lane is not Lane.EARLY)
         with self.timed("the tests"):
-            self.runner.run(sorted(remaining, key=self.start_order), options.clusters)
+            self.runner.run(sorted(map(limited, remaining), key=self.start_order), options.clusters)
         if options.soak:
             self.repeat(jobs)
 

@@ -45,6 +45,9 @@ SOAK_ONLY = {
     "clients soak/redis_differential": "repeats `clients redis_differential` at 50 times the scale",
 }
 
+# A job with real timers that takes longer has hung, and would block its lane. The soak's jobs have no limit.
+HUNG_SECONDS = 15 * 60
+
 QUICK = (
     "lint format",
     "lint clippy",

@@ -7,7 +7,7 @@ import zlib
 from dataclasses import dataclass, field
 
 from layers import LAYERS
-from policy import QUICK, SOAK_ONLY, matches
+from policy import CLUSTER_UNITS, QUICK, SOAK_ONLY, matches
 from schedule import Schedule
 
 
@@ -38,8 +38,10 @@ class Selection:
         # A hash keeps a job in its part when other jobs are added.
         if name.split()[0] not in self.layers or zlib.crc32(name.encode()) % parts != part - 1:
             return False
-        if options.job or options.quick:
-            return matches(name, options.job or QUICK)
+        if options.job:
+            return matches(name, options.job)
+        if options.quick:
+            return matches(name, QUICK) and not matches(name, CLUSTER_UNITS)
         if self.rotation:
             return self.schedule.is_due(name, self.rotation) or name in self.advanced
         return bool(options.soak) or not matches(name, SOAK_ONLY)

@@ -40,6 +40,11 @@ def test_a_missing_program_fails_and_later_jobs_still_run():
     assert total(Job("missing", ["./missing"]), shell("echo 'test a ... ok'")) == Tally(passed=1, failed=1)
 
 
+def test_a_job_that_hangs_fails_and_later_jobs_still_run():
+    hung = Job("hung", ["bash", "-c", "setsid --fork sleep 600 | cat"], limit=0)
+    assert total(hung, shell("echo 'test a ... ok'")) == Tally(passed=1, failed=1)
+
+
 def test_rust_results_are_counted_once():
     summary = "test result: FAILED. 3 passed; 2 failed; 1 ignored; 0 measured"
     assert total(shell(f"echo 'test a ... ok'; echo '{summary}'; exit 101")) == Tally(3, 2, 1)
