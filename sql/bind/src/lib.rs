@@ -114,6 +114,8 @@ pub struct Binder<'a> {
     calls_user_locks: Cell<bool>,
     /// The number of calls of RAND and other volatile functions so far.
     volatile_calls: Cell<usize>,
+    /// The same without stored functions.
+    built_in_volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
     variable_types: RefCell<BTreeMap<String, (SqlType, Collation)>>,
     variable_copies: expressions::variable_copies::Counter,
@@ -153,6 +155,7 @@ impl<'a> Binder<'a> {
             restricted: RefCell::default(),
             calls_user_locks: Cell::new(false),
             volatile_calls: Cell::new(0),
+            built_in_volatile_calls: Cell::new(0),
             variable_types: RefCell::default(),
             variable_copies: expressions::variable_copies::Counter::default(),
             expansion: queries::expansion::Expansion::default(),

@@ -588,6 +588,8 @@ codes! {
     JSON_TABLE_MISSING = 3665, "22035";
     /// The path of a scalar column of JSON_TABLE selects a container or several values.
     JSON_TABLE_NOT_SCALAR = 3666, "2203F";
+    /// A value does not fit a column of JSON_TABLE.
+    JSON_TABLE_OUT_OF_RANGE = 3669, "22003";
     /// JSON_TABLE has no alias.
     TABLE_FUNCTION_ALIAS = 3667, "42000";
     /// A position or a group is outside a regular expression or its text.
@@ -620,6 +622,8 @@ codes! {
     NOT_HINTABLE = 3637, "HY000";
     /// Two SET_VAR hints name the same variable.
     DUPLICATE_HINT = 3126, "HY000";
+    /// A SET_VAR hint names an unknown variable.
+    UNRESOLVED_HINT = 3128, "HY000";
     /// The statement is nested too deeply.
     STACK_OVERRUN = 1436, "HY000";
     /// A user or host name is too long.

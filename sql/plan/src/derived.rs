@@ -17,7 +17,7 @@ use twofold_sql_bind::{
 use twofold_sql_syntax::ast::SetOperation;
 
 use super::{
-    lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    lower::{Lowered, Lowering, Purpose, Scope, Volatile, sorted},
     operators::{AggregationRole, Block, Bounds, ColumnId, Node, Plan, Recursive},
     sequence::{aggregate_of, ascending, in_order},
 };
@@ -49,6 +49,7 @@ impl Lowering<'_> {
         scope: &mut Scope<'_>,
         block: &mut Block,
         purpose: Purpose,
+        volatile: Volatile,
     ) -> Result<Lowered, SqlError> {
         let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
         let collations = types.iter().zip((0..).map(|at| made.derivation(at).collation(self.literals)));
@@ -72,7 +73,7 @@ impl Lowering<'_> {
             What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
                 let outer = self.outer_values(select, scope, block)?;
                 let mut lowered =
-                    self.repeating(!outer.is_empty(), |this| this.select(select, outer, purpose))?;
+                    self.repeating(!outer.is_empty(), |this| this.query(select, outer, purpose, volatile))?;
                 // MySQL merges such a query into its reader, so a quotient keeps the digits beyond its scale.
                 if !select.is_mergeable() {
                     lowered.output = self.all_converted(lowered.output, &signature);

@@ -16,13 +16,13 @@ use twofold_proto::{message::WhenLocked, operation::LockMode, row::collation::Co
 use twofold_sql_bind::{
     self as bind, GROUP_ANSWERS, IndexHints, ROLLUP_LEVEL, WINDOWS,
     rewrite::{
-        conditions::{column, integer, map_operands, split},
+        conditions::{column, contains, integer, map_operands, split},
         json_text::normalized,
         local_time::localized,
     },
     tree::{
-        Apply, BoundTable, Given, Group, Order, Rows, Select, Window, assigns_variables, follows_input,
-        values_follow_input,
+        Apply, BoundTable, Frequency, Given, Group, Order, Rows, Select, Window, assigns_variables,
+        follows_input, values_follow_input,
     },
 };
 
@@ -114,6 +114,14 @@ pub(super) enum Purpose {
     Value,
     /// Whether it has a row.
     Exists,
+}
+
+/// How often the volatile items of a select list are evaluated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Volatile {
+    PerRow,
+    /// Wherever the reader uses them, as in a derived table that MySQL merges.
+    PerUse,
 }
 
 /// The meaning of a bound query's columns and given values.
@@ -263,6 +271,16 @@ impl Lowering<'_> {
         outer: Vec<Expr>,
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
+        self.query(select, outer, purpose, Volatile::PerRow)
+    }
+
+    pub fn query(
+        &mut self,
+        select: &Select,
+        outer: Vec<Expr>,
+        purpose: Purpose,
+        volatile: Volatile,
+    ) -> Result<Lowered, SqlError> {
         let mut scope = Scope::new(&select.given, outer, select.from.width(), &select.applied);
         let bounds = needed_bounds(select, purpose);
         let is_limited = bounds.limit.is_some() || bounds.offset.is_some();
@@ -316,15 +334,20 @@ impl Lowering<'_> {
             group_order.retain(|key| order.iter().all(|given| given.expr != key.expr));
             order.extend(group_order);
         }
-        // Subqueries of the select list need to run only for the rows that LIMIT returns.
-        let is_volatile = select.output.iter().any(|output| output.expr.is_volatile());
+        let has_volatile_order = order.iter().any(|key| key.expr.is_volatile());
+        let is_left_to_reader = volatile == Volatile::PerUse && !has_volatile_order;
+        let reads_merged = scope.columns.iter().any(Expr::is_volatile);
+        let assigns = !is_left_to_reader && (assigns || reads_merged);
+        let is_volatile =
+            assigns || !is_left_to_reader && select.output.iter().any(|output| output.expr.is_volatile());
         // Variables are assigned, and stored functions called, in the order of the result.
-        let assigns_in_order = assigns && !order.iter().any(|key| key.expr.is_volatile());
+        let assigns_in_order = assigns && !has_volatile_order;
+        // Subqueries of the select list need to run only for the rows that LIMIT returns.
         if (is_limited && !is_volatile || assigns_in_order) && select.distinct.is_none() {
             block = Block::of(sorted_with_ties(block.into_plan(), order, sequence, bounds), true);
             let mut output = self.select_list(select, &mut scope, &mut block)?;
             let plan = block.into_plan();
-            let plan = if assigns { self.computed_once(plan, &mut output, &mut [])? } else { plan };
+            let plan = if assigns { self.computed_once(plan, &mut output, [])? } else { plan };
             return self.ordered(plan, output, purpose);
         }
         let mut output = self.select_list(select, &mut scope, &mut block)?;
@@ -333,12 +356,22 @@ impl Lowering<'_> {
                 output.iter().chain(order.iter().chain(&sequence).map(|key| &key.expr)).collect();
             first_match::apply(&mut block, &wanted, self.parameters);
         }
+        // MySQL stores the select list in a temporary table then, and HAVING reads it there.
+        let mut having = Vec::new();
+        if select.has_ungrouped_having && is_volatile && (has_volatile_order || select.distinct.is_some()) {
+            let is_item = |part: &Expr| part.is_volatile() && output.contains(part);
+            having.extend(block.conditions.extract_if(.., |condition| contains(condition, &is_item)));
+        }
         let mut plan = block.into_plan();
         if is_volatile || select.distinct.is_some() {
             plan = in_order(plan, &sequence);
         }
         if is_volatile {
-            plan = self.computed_once(plan, &mut output, &mut order)?;
+            let readers = order.iter_mut().map(|key| &mut key.expr).chain(&mut having);
+            plan = self.computed_once(plan, &mut output, readers)?;
+        }
+        if !having.is_empty() {
+            plan = Block { conditions: having, ..Block::of(plan, true) }.into_plan();
         }
         if let Some(collations) = &select.distinct {
             let keys =
@@ -361,11 +394,11 @@ impl Lowering<'_> {
     }
 
     /// Makes each volatile item of a select list a column, so that DISTINCT, ORDER BY and outer queries see one value of it.
-    fn computed_once(
+    fn computed_once<'e>(
         &mut self,
         plan: Plan,
         output: &mut [Expr],
-        order: &mut [Order],
+        readers: impl IntoIterator<Item = &'e mut Expr>,
     ) -> Result<Plan, SqlError> {
         fn replaced(expr: Expr, computed: &[(ColumnId, Expr)], parameters: &[Datum]) -> Expr {
             match computed.iter().find(|(_, item)| *item == expr) {
@@ -378,8 +411,8 @@ impl Lowering<'_> {
             let (id, sql_type) = (self.new_column()?, self.type_of(item));
             computed.push((id, std::mem::replace(item, Expr::Column(id, sql_type))));
         }
-        for key in order.iter_mut().filter(|key| key.expr.is_volatile()) {
-            key.expr = replaced(key.expr.clone(), &computed, self.parameters);
+        for reader in readers.into_iter().filter(|reader| reader.is_volatile()) {
+            *reader = replaced(reader.clone(), &computed, self.parameters);
         }
         Ok(plan.projected(computed))
     }
@@ -422,7 +455,13 @@ impl Lowering<'_> {
         let mut block = Block { straight: select.from.straight, ..Block::default() };
         self.items(
             &select.from.items,
-            &Sources { from: &select.from, locks, purpose, nullable: false },
+            &Sources {
+                from: &select.from,
+                locks,
+                purpose,
+                nullable: false,
+                needs_fixed_columns: select.needs_fixed_columns(),
+            },
             scope,
             &mut block,
         )?;
@@ -473,7 +512,10 @@ impl Lowering<'_> {
         let source = &sources.from.sources[position];
         let sequenced = scope.sequenced.iter().position(|(own, _)| *own == position);
         let purpose = if sequenced.is_some() { Purpose::Sequence } else { sources.purpose };
-        let frequency = source.frequency(self.is_repeated);
+        let frequency = match source.frequency(self.is_repeated) {
+            Frequency::Merged if sources.nullable || sources.needs_fixed_columns => Frequency::Any,
+            frequency => frequency,
+        };
         let Lowered { mut plan, mut output, sequence } = match &source.rows {
             Rows::Table(table) => {
                 let lock = source.lock.max((sources.locks)(position));
@@ -713,8 +755,16 @@ impl Lowering<'_> {
             let (partition, order) = (first.partition.clone(), first.order.clone());
             let shares_sort =
                 |(window, _): &mut (Window, ColumnId)| window.partition == partition && window.order == order;
-            let (windows, ids) = pending.extract_if(.., shares_sort).unzip();
-            let keys = partition.into_iter().map(|expr| Order { expr, descending: false }).chain(order);
+            let (mut windows, ids): (Vec<_>, _) = pending.extract_if(.., shares_sort).unzip();
+            // The sort and the windows must see the same values.
+            let mut values: Vec<Expr> =
+                partition.into_iter().chain(order.into_iter().map(|key| key.expr)).collect();
+            let readers = windows.iter_mut().flat_map(|window| {
+                window.partition.iter_mut().chain(window.order.iter_mut().map(|key| &mut key.expr))
+            });
+            plan = self.computed_once(plan, &mut values, readers)?;
+            let Window { partition, order, .. } = &windows[0];
+            let keys = partition.iter().cloned().map(ascending).chain(order.iter().cloned());
             let input = Box::new(sorted(plan, keys.collect(), Bounds::default()));
             plan = Node::Window { input, windows, ids }.into();
         }
@@ -763,6 +813,8 @@ struct Sources<'s> {
     purpose: Purpose,
     /// They are on the inner side of an outer join.
     nullable: bool,
+    /// See [`Select::needs_fixed_columns`].
+    needs_fixed_columns: bool,
 }
 
 /// A query's LIMIT and OFFSET, unless its reader stops at least as early.

@@ -116,7 +116,11 @@ impl Binder<'_> {
             (Count, 2..) if distinct => (self.combined_key(operands, names)?, None),
             _ => return Err(wrong()),
         };
-        let collation = self.collation(names.derivation(&argument)?);
+        let derivation = names.derivation(&argument)?;
+        let collation = match kind {
+            Count => self.grouping_collation(&argument, derivation, names),
+            _ => self.collation(derivation),
+        };
         Ok(Aggregate { kind, argument: Some(argument), distinct, collation, concat })
     }
 

@@ -171,7 +171,9 @@ impl Binder<'_> {
         arguments: Vec<Expr>,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        self.volatile_calls.update(|count| count + usize::from(function.is_volatile()));
+        for calls in [&self.volatile_calls, &self.built_in_volatile_calls] {
+            calls.update(|count| count + usize::from(function.is_volatile()));
+        }
         let (mut converted, mut alternatives) = (Vec::new(), Vec::new());
         for (index, argument) in arguments.into_iter().enumerate() {
             match function.argument(index) {
@@ -362,7 +364,8 @@ impl Binder<'_> {
 
     fn null_if(&self, value: &Expr, other: &Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
         let (left, right) = self.pair(value.clone(), other.clone(), Construct::Operator, names)?;
-        if left == *value {
+        // MySQL evaluates the first argument again for the result.
+        if left == *value && !value.is_volatile() {
             return self.call(Function::NullIf, vec![left, right], names);
         }
         self.copied(value)?;

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     Binder, WINDOWS,
+    tree::BoundTable,
     tree::{Made, Rows, Select, Source, What, WindowFunction},
 };
 
@@ -145,6 +146,23 @@ impl Binder<'_> {
     /// By what a value compares with others like it.
     pub(crate) fn collation(&self, derivation: Derivation) -> Collation {
         self.session.collation_for_cluster(derivation.collation(self.session.collation()))
+    }
+
+    /// By what the values of a group key compare. An ENUM's position 0 equals its member `''` in every collation but the binary one.
+    pub(crate) fn grouping_collation(
+        &self,
+        key: &Expr,
+        derivation: Derivation,
+        names: &Names<'_>,
+    ) -> Collation {
+        let has_empty_member = |(table, at): (&BoundTable, usize)| {
+            !table.columns[at].is_set && table.schema.column(at).members().iter().any(String::is_empty)
+        };
+        match matches!(key.bound_type(), SqlType::Enum(_)) && names.origin(key).is_some_and(has_empty_member)
+        {
+            true => Collation::Binary,
+            false => self.collation(derivation),
+        }
     }
 
     /// Keeps the columns of a system view case-insensitive where the connection's literals are not.

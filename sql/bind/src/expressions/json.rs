@@ -114,10 +114,10 @@ impl Binder<'_> {
         // As strings, these have the digits or bytes of their types.
         let expr =
             if matches!(from, SqlType::Decimal { .. } | SqlType::Bit(_)) { expr.into_string() } else { expr };
-        let is_typed = self.has_typed_json().then(|| constant(&true.into()));
+        let is_unsigned = self.has_typed_json().then(|| constant(&from.is_unsigned().into()));
         Expr::Call(
             Function::JsonOfValue,
-            [expr, constant(&Datum::Int(kind))].into_iter().chain(is_typed).collect(),
+            [expr, constant(&Datum::Int(kind))].into_iter().chain(is_unsigned).collect(),
         )
     }
 

@@ -20,9 +20,18 @@ pub type References = Rc<Cell<usize>>;
 pub struct Evaluation {
     /// Whether it calls RAND, a stored function that is not DETERMINISTIC, or another volatile function.
     is_volatile: bool,
+    /// Whether one of those functions is built in. MySQL then materializes it for several references.
+    is_random: bool,
     /// Whether MySQL materializes it even for a single reference.
     is_materialized: bool,
     references: Option<References>,
+}
+
+/// The numbers of volatile calls that have been bound.
+#[derive(Clone, Copy)]
+pub(super) struct Calls {
+    all: usize,
+    built_in: usize,
 }
 
 /// How often the rows of a source are computed.
@@ -30,6 +39,8 @@ pub struct Evaluation {
 pub enum Frequency<'s> {
     /// Whenever the plan needs them.
     Any,
+    /// Likewise, and its volatile columns are evaluated for each use.
+    Merged,
     /// Once for the statement.
     Once {
         /// The references that share them, if there are several.
@@ -90,6 +101,12 @@ impl Made {
 }
 
 impl Select {
+    /// Whether a subquery may read a column of its sources. Such a column must have one value in each row.
+    pub fn needs_fixed_columns(&self) -> bool {
+        let is_lateral = |source: &Source| matches!(&source.rows, Rows::Made(made) if made.is_correlated());
+        !self.applied.is_empty() || self.from.sources.iter().any(is_lateral)
+    }
+
     /// The set operation or the query in parentheses that it only wraps.
     fn operands(&self) -> Option<&Made> {
         match &self.from.sources[..] {
@@ -102,7 +119,7 @@ impl Select {
 impl Source {
     /// `is_repeated` tells whether the query that reads it can run several times.
     pub fn frequency(&self, is_repeated: bool) -> Frequency<'_> {
-        let (Rows::Made(made), Evaluation { is_volatile, is_materialized, references }) =
+        let (Rows::Made(made), Evaluation { is_volatile, is_random, is_materialized, references }) =
             (&self.rows, &self.evaluation)
         else {
             return Frequency::Any;
@@ -114,29 +131,40 @@ impl Source {
         let references =
             references.as_ref().filter(|references| references.get() > 1 && !made.is_correlated());
         let is_kept = match references {
-            Some(_) => *is_materialized || *is_volatile,
+            Some(_) => *is_materialized || *is_random,
             None => *is_materialized && !made.is_correlated() && (*is_volatile || is_repeated && has_ties()),
         };
-        if is_kept || runs_first { Frequency::Once { references, runs_first } } else { Frequency::Any }
+        if is_kept || runs_first {
+            Frequency::Once { references, runs_first }
+        } else if *is_volatile && !*is_materialized {
+            Frequency::Merged
+        } else {
+            Frequency::Any
+        }
     }
 }
 
 impl Binder<'_> {
+    pub(super) fn calls_so_far(&self) -> Calls {
+        Calls { all: self.volatile_calls.get(), built_in: self.built_in_volatile_calls.get() }
+    }
+
     /// That of rows which have just been bound, after so many volatile `calls`. `is_temporary` stands for ALGORITHM=TEMPTABLE.
     pub(super) fn evaluation(
         &self,
         made: &Made,
-        calls: usize,
+        calls: Calls,
         is_temporary: bool,
         references: Option<&References>,
     ) -> Evaluation {
         let (is_volatile, is_materialized) =
-            (self.volatile_calls.get() > calls, is_temporary || !made.is_mergeable());
+            (self.volatile_calls.get() > calls.all, is_temporary || !made.is_mergeable());
         // Its calls are not repeated with the subquery around it.
         if is_materialized && !made.is_correlated() {
-            self.volatile_calls.set(calls);
+            self.volatile_calls.set(calls.all);
         }
         references.iter().for_each(|references| references.update(|count| count + 1));
-        Evaluation { is_volatile, is_materialized, references: references.cloned() }
+        let is_random = self.built_in_volatile_calls.get() > calls.built_in;
+        Evaluation { is_volatile, is_random, is_materialized, references: references.cloned() }
     }
 }

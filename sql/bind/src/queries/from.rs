@@ -484,7 +484,7 @@ impl Binder<'_> {
                     visible = sources;
                     star.extend((0..offset).filter(|column| !frame.merged.borrow().contains(column)));
                 }
-                let calls = self.volatile_calls.get();
+                let calls = self.calls_so_far();
                 let mut made = self.made(subquery, &Names { sources: visible, star: &star, ..*names })?;
                 made.name_columns(alias)?;
                 let evaluation = self.evaluation(&made, calls, false, None);
@@ -514,7 +514,7 @@ impl Binder<'_> {
                     }
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
                     let stored = self.stored_view(&name);
-                    let (view, calls) = (stored.as_ref().map(|_| name.clone()), self.volatile_calls.get());
+                    let (view, calls) = (stored.as_ref().map(|_| name.clone()), self.calls_so_far());
                     let is_grant_table = name.database == "mysql";
                     let rows = match self.view(&name)? {
                         Some(made) => Rows::Made(made),

@@ -95,6 +95,8 @@ pub struct Select {
     pub applied: Vec<Apply>,
     /// Only rows for which this holds.
     pub filter: Option<Expr>,
+    /// Whether `filter` includes a HAVING clause, which can refer to the select list.
+    pub has_ungrouped_having: bool,
     /// How they are grouped.
     pub group: Option<Group>,
     /// Window functions, computed after HAVING. They read the same rows as the select list; see [`WINDOWS`].
@@ -123,6 +125,7 @@ impl Select {
             given: Vec::new(),
             applied: Vec::new(),
             filter: None,
+            has_ungrouped_having: false,
             group: None,
             windows: Vec::new(),
             output: Vec::new(),
@@ -243,13 +246,13 @@ impl Binder<'_> {
             return Err(aggregate_in_order(&order, codes::AGGREGATE_ONLY_IN_ORDER, target));
         }
         self.check_windows(&select.windows, &fields)?;
-        let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).derivation(key)?));
+        let collation = |key: &Expr| Ok(self.grouping_collation(key, of(GROUP_BY).derivation(key)?, &fields));
         let collations = keys.iter().map(collation).collect::<Result<Vec<_>, SqlError>>()?;
         // Groups are distinct already if all their keys are selected.
         let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
         let merges_rows = distinct && !(is_grouped && !rollup && keys.iter().all(is_selected));
-        let distinct =
-            distinct.then(|| output.iter().map(|output| self.collation(output.derivation)).collect());
+        let collation = |output: &Output| self.grouping_collation(&output.expr, output.derivation, &fields);
+        let distinct = distinct.then(|| output.iter().map(collation).collect());
         let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
         let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
@@ -267,6 +270,7 @@ impl Binder<'_> {
             apply_grouping(&mut bound, group, &frame, filter_answers, self.session.is_grouping_lenient())?;
         } else if let Some(having) = having {
             bound.require(having);
+            bound.has_ungrouped_having = true;
         }
         let is_plain = !is_grouped && bound.windows.is_empty();
         if let Some(filter) = bound.filter.as_ref().filter(|_| is_plain && order_by.is_empty()) {

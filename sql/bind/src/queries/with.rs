@@ -215,7 +215,7 @@ impl Binder<'_> {
             let source = match (with.current, with.tables.iter().position(is_named)) {
                 (Some(current), _) if is_named(current.table) => current.reference()?,
                 (_, Some(index)) => {
-                    let calls = self.volatile_calls.get();
+                    let calls = self.calls_so_far();
                     let made = self.expand(with, index, names)?;
                     let evaluation = self.evaluation(&made, calls, false, Some(&with.references[index]));
                     Source { evaluation, ..Source::new(String::new(), 0, Rows::Made(made)) }

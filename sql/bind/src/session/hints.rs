@@ -53,6 +53,12 @@ impl Session {
                         self.variable(name).ok().filter(|_| name != "timestamp" || self.fixed_time.is_some());
                     self.set(name, Some(value), &context).map(|()| hinted.replaced.push((name, old)))
                 }
+                None if self.variable(name).is_err_and(|error| error.code == codes::UNKNOWN_VARIABLE) => {
+                    Err(SqlError::new(
+                        codes::UNRESOLVED_HINT,
+                        format!("Unresolved name '{name}' for SET_VAR hint"),
+                    ))
+                }
                 None => Err(SqlError::new(
                     codes::NOT_HINTABLE,
                     format!("Variable '{name}' cannot be set using SET_VAR hint."),

@@ -36,15 +36,19 @@ SHARED_READERS = {
 }
 
 
+# MySQL merges a plain query into these readers, and calls the function for each use of `n`.
+MERGING_READERS = ("once", "twice in a row", "filter", "join", "union", "subquery")
+
+
 def generate(rng):
     function = "CREATE FUNCTION tick() RETURNS INT NO SQL BEGIN SET @calls = @calls + 1; RETURN @calls; END"
     yield NO_REWRITES
     yield Setup([*table("e", "id INT PRIMARY KEY, k INT, v INT, KEY (k)", ROWS), "DROP FUNCTION IF EXISTS tick", function])
     while True:
         (shape, source), is_common = rng.choice(list(SOURCES.items())), rng.random() < 0.6
-        # MySQL could merge it otherwise, and then calls the function for each use of `n`.
-        source += " LIMIT 99"
         use, reader = rng.choice(list((READERS | SHARED_READERS if is_common else READERS).items()))
+        # Without a LIMIT, the number of calls in the other readers depends on the join order.
+        source += "" if use in MERGING_READERS and rng.random() < 0.5 else " LIMIT 99"
         text = f"WITH c AS ({source}) {reader.format('c')}" if is_common else reader.format(f"({source})")
         writes = not reader.startswith("SELECT")
         yield Setup(["SET @calls = 0", *refill("e", ROWS)])

@@ -7,7 +7,7 @@ use super::{
     document::{Json, Layout, Meter, double_digits, is_spelled_as_decimal, write_string},
     normal::{normal_input, normal_value},
     parse::{Invalid, Numbers, parse},
-    typed::{ScalarType, binary_text},
+    typed::{NumberType, ScalarType, binary_text, is_spelled_as_unsigned},
 };
 use crate::{
     error::{SqlError, codes},
@@ -52,8 +52,8 @@ pub(in crate::expression) fn from_text(call: &Call<'_>) -> Result<Datum, SqlErro
 
 /// Converts a value to a JSON scalar. The second argument is the protocol's code of its type; [`Kind::Tiny`] is a truth value.
 ///
-/// With a third argument, which needs cluster version 25, dates, times and binary strings keep their types. A DECIMAL is then passed
-/// as its text.
+/// With a third argument, which needs cluster version 25, dates, times, binary strings and numbers keep their types. A DECIMAL is then
+/// passed as its text, and the third argument tells whether an integer is unsigned.
 pub(in crate::expression) fn from_value(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (value, kind) = (&call.values[0], call.count(1)?);
     let typed = |text: String, of| match call.values.len() {
@@ -63,7 +63,8 @@ pub(in crate::expression) fn from_value(call: &Call<'_>) -> Result<Datum, SqlErr
     let temporal = |of| typed(value.render(SqlType::Time(6)), of);
     let scalar = match value {
         Datum::Text(digits) if kind == Kind::NewDecimal as i64 => {
-            Json::Number(digits.into(), !is_spelled_as_decimal(digits))
+            let of = if is_spelled_as_decimal(digits) { NumberType::AsSpelled } else { NumberType::Decimal };
+            Json::Number(digits.into(), of)
         }
         Datum::Text(text) | Datum::Json(text, _) => Json::String(text.into()),
         Datum::Binary(bytes) => typed(binary_text(bytes, kind as u8), ScalarType::Binary(kind as u8)),
@@ -72,8 +73,17 @@ pub(in crate::expression) fn from_value(call: &Call<'_>) -> Result<Datum, SqlErr
         Datum::DateTime(_) => temporal(ScalarType::DateTime),
         Datum::Time(_) => temporal(ScalarType::Time),
         _ if kind == Kind::Tiny as i64 => Json::Bool(value.truth() == Some(true)),
-        Datum::Double(value) => Json::Number(double_digits(*value).into(), false),
-        _ => Json::Number(value.text().into(), false),
+        Datum::Double(value) => Json::Number(double_digits(*value).into(), NumberType::AsSpelled),
+        Datum::Int(_) | Datum::UInt(_) if let Some(flag) = call.values.get(2) => {
+            let (digits, is_unsigned) =
+                (value.text(), matches!(value, Datum::UInt(_)) || flag.truth() == Some(true));
+            let is_as_spelled = is_unsigned == is_spelled_as_unsigned(&digits);
+            Json::Number(
+                digits.into(),
+                if is_as_spelled { NumberType::AsSpelled } else { NumberType::OtherSignedness },
+            )
+        }
+        _ => Json::Number(value.text().into(), NumberType::AsSpelled),
     };
     scalar.to_datum()
 }

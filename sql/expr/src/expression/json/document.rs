@@ -7,7 +7,7 @@ use std::{
     fmt::Write,
 };
 
-use super::typed::{self, MARK, ScalarType};
+use super::typed::{self, NumberType, ScalarType};
 use crate::{
     budget::Kept,
     error::{SqlError, codes},
@@ -26,8 +26,8 @@ pub(super) enum Json<'t> {
     #[default]
     Null,
     Bool(bool),
-    /// The digits as they were written, so that a DECIMAL loses none, and whether the number is marked as a DECIMAL.
-    Number(Cow<'t, str>, bool),
+    /// The digits as they were written, so that a DECIMAL loses none.
+    Number(Cow<'t, str>, NumberType),
     String(Cow<'t, str>),
     /// A date, time or binary string, by its spelling.
     Typed(Cow<'t, str>, ScalarType),
@@ -147,8 +147,8 @@ impl<'t> Json<'t> {
 
     /// The exact value of a DECIMAL.
     pub fn decimal(&self) -> Option<Datum> {
-        let Json::Number(digits, is_marked) = self else { return None };
-        Datum::parse_exact(digits).filter(|_| *is_marked || is_spelled_as_decimal(digits))
+        let Json::Number(digits, of) = self else { return None };
+        Datum::parse_exact(digits).filter(|_| *of == NumberType::Decimal || is_spelled_as_decimal(digits))
     }
 
     pub fn equals(&self, other: &Json<'_>, meter: &Meter) -> Result<bool, SqlError> {
@@ -206,7 +206,7 @@ impl<'t> Json<'t> {
         match self {
             Json::Null => *out += "null",
             Json::Bool(value) => *out += if *value { "true" } else { "false" },
-            Json::Number(digits, true) if layout == Layout::Marked => out.extend([MARK, digits]),
+            Json::Number(digits, of) if layout == Layout::Marked => out.extend([of.mark(), digits]),
             Json::Number(digits, _) => *out += digits,
             Json::Typed(text, of) if layout == Layout::Marked => {
                 *out += of.mark();

@@ -5,7 +5,7 @@ use twofold_proto::catalog::DeclaredType;
 use super::{
     arguments::Arguments,
     document::{Json, Layout, is_spelled_as_decimal},
-    typed::{self, ScalarType},
+    typed::{self, NumberType, ScalarType, is_spelled_as_unsigned},
 };
 use crate::{
     error::{SqlError, codes},
@@ -28,7 +28,7 @@ pub static TEMPORAL: &NamedFunction =
 
 fn temporal(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (document, wants_time) = (&call.values[0], call.values[1].truth() == Some(true));
-    let fits = match super::parsed(document) {
+    let fits = match matches!(document, Datum::Json(..)).then(|| super::parsed(document)).flatten() {
         Some(Json::Typed(_, ScalarType::Binary(_))) => false,
         Some(Json::Typed(_, of)) => (of == ScalarType::Time) == wants_time,
         _ => true,
@@ -115,9 +115,10 @@ pub(in crate::expression) fn type_name(call: &Call<'_>) -> Result<Datum, SqlErro
         Json::Typed(_, of) => of.name(),
         Json::Array(_) => "ARRAY",
         Json::Object(_) => "OBJECT",
-        Json::Number(digits, is_marked) if is_marked || is_spelled_as_decimal(&digits) => "DECIMAL",
-        // MySQL's parser reads only numbers of 32 bits and negative ones as signed.
-        Json::Number(digits, _) if digits.parse::<u64>().is_ok_and(|number| number > u32::MAX.into()) => {
+        Json::Number(digits, of) if of == NumberType::Decimal || is_spelled_as_decimal(&digits) => "DECIMAL",
+        Json::Number(digits, of)
+            if is_spelled_as_unsigned(&digits) != (of == NumberType::OtherSignedness) =>
+        {
             "UNSIGNED INTEGER"
         }
         Json::Number(digits, _) if digits.parse::<i64>().is_ok() => "INTEGER",

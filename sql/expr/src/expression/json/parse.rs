@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{
     document::{DEPTH_MAX, Json, Member, Meter, double_digits, too_deep},
-    typed::{ScalarType, mark_in},
+    typed::{NumberType, ScalarType, mark_in},
 };
 use crate::error::SqlError;
 
@@ -175,7 +175,7 @@ impl<'t> Parser<'t, '_> {
         let mark = if self.numbers == Numbers::Marked { cursor.mark() } else { None };
         match first {
             Some(b'[' | b'{') if level >= DEPTH_MAX => Err(too_deep().into()),
-            Some(b'-' | b'0'..=b'9') => self.number(mark.is_some()),
+            Some(b'-' | b'0'..=b'9') => self.number(NumberType::of(mark)),
             _ if cursor.eat("\"") => {
                 let text = cursor.string()?;
                 Ok(match mark.and_then(|mark| ScalarType::of(&text, mark)) {
@@ -230,7 +230,7 @@ impl<'t> Parser<'t, '_> {
         Ok((name, self.value(level)?))
     }
 
-    fn number(&mut self, is_marked: bool) -> Result<Json<'t>, Invalid> {
+    fn number(&mut self, of: NumberType) -> Result<Json<'t>, Invalid> {
         let start = self.cursor.at;
         let digits = self.cursor.number()?;
         let digits = match digits {
@@ -249,6 +249,6 @@ impl<'t> Parser<'t, '_> {
                 text.into()
             }
         };
-        Ok(Json::Number(digits, is_marked))
+        Ok(Json::Number(digits, of))
     }
 }

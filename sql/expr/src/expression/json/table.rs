@@ -6,6 +6,7 @@ use super::{
     document::{Json, Meter},
     parse::{Numbers, parse},
     path::Path,
+    typed::{NumberType, ScalarType, binary_bytes},
 };
 use crate::{
     budget::{Kept, KeptRows},
@@ -181,9 +182,10 @@ impl Expansion<'_> {
             default.as_ref().map_or(Err(error), |value| self.converted(cell, value))
         };
         let value = match found[..] {
-            _ if cell.declared.tests_existence => {
-                self.converted(cell, &Json::Number(if found.is_empty() { "0" } else { "1" }.into(), false))
-            }
+            _ if cell.declared.tests_existence => self.converted(
+                cell,
+                &Json::Number(if found.is_empty() { "0" } else { "1" }.into(), NumberType::AsSpelled),
+            ),
             [] => {
                 let text = format!("Missing value for JSON_TABLE column '{name}'");
                 return fallback(&cell.on_empty, SqlError::new(codes::JSON_TABLE_MISSING, text));
@@ -211,6 +213,13 @@ impl Expansion<'_> {
                 Datum::parse_exact(digits).or_else(|| value.scalar()).unwrap_or_default()
             }
             Json::Bool(_) | Json::Number(..) if to.is_string() => value.to_datum()?.untyped(),
+            Json::Typed(text, ScalarType::Binary(_)) => Datum::Binary(binary_bytes(text).collect()),
+            Json::Typed(text, ScalarType::DateTime | ScalarType::Timestamp)
+                if to == SqlType::Date && !text.ends_with(" 00:00:00.000000") =>
+            {
+                let text = format!("Value is out of range for JSON_TABLE's column '{}'", cell.declared.name);
+                return Err(SqlError::new(codes::JSON_TABLE_OUT_OF_RANGE, text));
+            }
             _ => value.scalar().ok_or_else(|| not_scalar(&cell.declared.name))?,
         };
         self.meter.step(scalar.bytes() / 64)?;

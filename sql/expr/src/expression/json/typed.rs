@@ -1,4 +1,4 @@
-//! Dates, times, binary strings and decimals in a document, whose types JSON text cannot express.
+//! Dates, times, binary strings and numbers in a document, whose types JSON text cannot express.
 //!
 //! The *marked text* of a document is its normal form, with a tab and a space before each such scalar. The spelling of the scalar
 //! then tells its type. Rows store the marked text, so it remains valid JSON for every protocol and for the binary log.
@@ -9,9 +9,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::Rank;
 use crate::{kind::Kind, temporal_input::time_from_text, value::Datum};
 
-pub(super) const MARK: &str = "\t ";
-/// A TIMESTAMP is spelled like a DATETIME.
-const TIMESTAMP_MARK: &str = "\t\t ";
+const MARK: &str = "\t ";
+/// For the second type of a spelling: a TIMESTAMP, and an integer of the other signedness.
+const SECOND_MARK: &str = "\t\t ";
 const BINARY_PREFIX: &str = "base64:type";
 /// The bytes that make a line of 76 characters.
 const BASE64_LINE_BYTES: usize = 57;
@@ -27,9 +27,41 @@ pub(super) enum ScalarType {
     Binary(u8),
 }
 
+/// The type of a number, as far as its spelling does not tell it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum NumberType {
+    AsSpelled,
+    Decimal,
+    /// An integer that is signed although it [is spelled as unsigned](is_spelled_as_unsigned), or the reverse.
+    OtherSignedness,
+}
+
+impl NumberType {
+    pub fn of(mark: Option<&str>) -> NumberType {
+        match mark {
+            None => NumberType::AsSpelled,
+            Some(SECOND_MARK) => NumberType::OtherSignedness,
+            Some(_) => NumberType::Decimal,
+        }
+    }
+
+    pub fn mark(self) -> &'static str {
+        match self {
+            NumberType::AsSpelled => "",
+            NumberType::Decimal => MARK,
+            NumberType::OtherSignedness => SECOND_MARK,
+        }
+    }
+}
+
+/// MySQL's parser reads only numbers of 32 bits and negative ones as signed.
+pub(super) fn is_spelled_as_unsigned(digits: &str) -> bool {
+    digits.parse::<u64>().is_ok_and(|number| number > u32::MAX.into())
+}
+
 /// The mark that the white space before a scalar is, if any.
 pub(super) fn mark_in(space: &str) -> Option<&'static str> {
-    [TIMESTAMP_MARK, MARK].into_iter().find(|mark| space.ends_with(mark))
+    [SECOND_MARK, MARK].into_iter().find(|mark| space.ends_with(mark))
 }
 
 /// The value of a document's marked text.
@@ -48,6 +80,11 @@ pub(super) fn binary_text(bytes: &[u8], kind: u8) -> String {
     format!("{BINARY_PREFIX}{kind}:{}", lines.join("\n"))
 }
 
+/// The inverse of [`binary_text`].
+pub(super) fn binary_bytes(text: &str) -> impl Iterator<Item = u8> {
+    text.rsplit(':').next().unwrap_or_default().lines().flat_map(|line| STANDARD.decode(line)).flatten()
+}
+
 impl ScalarType {
     /// The type of a marked string; `None` if the string has the spelling of none.
     pub fn of(text: &str, mark: &str) -> Option<ScalarType> {
@@ -62,14 +99,14 @@ impl ScalarType {
         if has_shape("0000-00-00") {
             Some(ScalarType::Date)
         } else if has_shape("0000-00-00 00:00:00.000000") {
-            Some(if mark == TIMESTAMP_MARK { ScalarType::Timestamp } else { ScalarType::DateTime })
+            Some(if mark == SECOND_MARK { ScalarType::Timestamp } else { ScalarType::DateTime })
         } else {
             (has_shape("00:00:00.000000") || has_shape("000:00:00.000000")).then_some(ScalarType::Time)
         }
     }
 
     pub fn mark(self) -> &'static str {
-        if self == ScalarType::Timestamp { TIMESTAMP_MARK } else { MARK }
+        if self == ScalarType::Timestamp { SECOND_MARK } else { MARK }
     }
 
     /// The result of JSON_TYPE.
@@ -98,10 +135,8 @@ impl ScalarType {
             }
             ScalarType::Binary(kind) => {
                 key.extend([Rank::Binary as u8, kind]);
-                for line in text.rsplit(':').next().unwrap_or_default().lines() {
-                    // The prefix of each byte frees zero for the terminator.
-                    key.extend(STANDARD.decode(line).into_iter().flatten().flat_map(|byte| [1, byte]));
-                }
+                // The prefix of each byte frees zero for the terminator.
+                key.extend(binary_bytes(text).flat_map(|byte| [1, byte]));
                 key.push(0);
             }
         }
