@@ -12,7 +12,7 @@ from markup import Block, Row
 CLUSTER_CODES = Path("proto/src/error.rs")
 SQL_CODES = Path("sql/expr/src/error.rs")
 PROGRAM_CODES = Path("sql/syntax/src/program/codes.rs")
-GRPC_STATUSES = Path("apinode/server/src/grpc/status.rs")
+GRPC_STATUSES = Path("apinode/server/src/service/status.rs")
 HTTP_STATUSES = Path("apinode/server/src/http/problem.rs")
 
 ENTRY = re.compile(

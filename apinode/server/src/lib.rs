@@ -9,4 +9,5 @@ pub mod heartbeat;
 pub mod http;
 pub mod memcached;
 pub mod replication;
+mod service;
 pub mod web;

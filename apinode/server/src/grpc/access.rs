@@ -1,14 +1,11 @@
-//! Who calls. It is said in each call, as HTTP has it (RFC 7617), and found out once in a while.
+//! Authenticates each call.
 
 use std::{
     convert::Infallible,
-    io,
-    sync::{Arc, Mutex, PoisonError},
+    pin::pin,
     task::{Context, Poll},
-    time::{Duration, Instant},
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use tonic::{
     body::Body,
     codegen::{
@@ -17,86 +14,22 @@ use tonic::{
     },
     server::NamedService,
 };
-use twofold_apinode_common::{
-    auth::access::{Access, Login, Principal, Way},
-    memory,
-};
+use twofold_apinode_common::auth::access::Access;
 use twofold_proto::error::{Error, ErrorCode};
-use twofold_runtime::tls;
+use twofold_runtime::panics::contain;
 
 use super::{
-    contained,
     intake::{self, Metered},
-    status::error_status,
     unwritten::until_written,
 };
+use crate::service::{caller::Caller, status::error_status};
 
-/// How long a login is reused while its account is unchanged. A more specific account may have been created since.
-const KNOWN_TIME: Duration = Duration::from_secs(5);
-
-/// What calls know of the connection by which they come.
-#[derive(Clone, Debug)]
-pub struct Caller {
-    pub(crate) way: Way,
-    pub(crate) memory: Arc<memory::Connection>,
-    checked: Arc<Mutex<Option<Checked>>>,
-}
-
-#[derive(Clone, Debug)]
-struct Checked {
-    said: Option<HeaderValue>,
-    until: Instant,
-    known: Arc<Principal>,
-}
-
-impl Caller {
-    pub(crate) fn new(protocol: &'static str, stream: &tls::Stream) -> io::Result<Caller> {
-        let way = Way::of(stream)?;
-        let memory = memory::connect(protocol, None, way.peer, stream.peer_name());
-        memory.queued_messages.set_limit(intake::QUEUED_MAX);
-        Ok(Caller { way, memory, checked: Arc::default() })
-    }
-
-    /// The user of the connection's last login, if that had these credentials and is still valid.
-    pub(crate) fn recent_user(&self, credentials: Option<&[u8]>) -> Option<Arc<Principal>> {
-        let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        let Checked { said, until, known } = checked.as_ref()?;
-        (*until > Instant::now()
-            && said.as_ref().map(HeaderValue::as_bytes) == credentials
-            && known.watch.is_current())
-        .then(|| known.clone())
-    }
-
-    /// Authenticates the value of an `authorization` header.
-    pub(crate) async fn log_in(
-        &self,
-        access: &Access,
-        said: Option<HeaderValue>,
-    ) -> Result<Arc<Principal>, Error> {
-        let until = Instant::now() + KNOWN_TIME;
-        let last = self.checked.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let login = said.as_ref().map(login).transpose()?;
-        let known = match last.is_some_and(|last| last.said == said && last.known.watch.is_current()) {
-            true => access.reauthenticate(login, self.way, &self.memory).await?,
-            false => access.authenticate(login, self.way, &self.memory).await?,
-        };
-        *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Checked { said, until, known: known.clone() });
-        Ok(known)
-    }
-}
-
-/// A name and a password, as HTTP says them.
-fn login(said: &HeaderValue) -> Result<Login, Error> {
-    let read = || {
-        let (scheme, encoded) = said.to_str().ok()?.split_once(' ')?;
-        let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
-        let colon = decoded.iter().position(|&byte| byte == b':')?;
-        let name = String::from_utf8(decoded[..colon].to_vec()).ok()?;
-        scheme.eq_ignore_ascii_case("basic").then(|| (name, decoded[colon + 1..].to_vec()))
-    };
-    let text = "`authorization` must be 'Basic ' followed by base64-encoded name:password";
-    read().ok_or_else(|| Error::new(ErrorCode::NotKnown, text))
+/// Runs a call until it has its response, or the start of its stream. A panic ends it with the status INTERNAL. Transactions belong to
+/// calls, so the other calls of the connection go on.
+async fn contained(
+    response: impl Future<Output = Result<http::Response<Body>, Infallible>>,
+) -> Result<http::Response<Body>, Infallible> {
+    contain(pin!(response)).await.unwrap_or_else(|panicked| Ok(error_status(panicked.into()).into_http()))
 }
 
 /// A service whose requests carry who they are of, in their extensions, and are charged to that user's account.
@@ -135,13 +68,13 @@ where
         if let Some(known) = caller.recent_user(said.as_ref().map(HeaderValue::as_bytes)) {
             let (request, intake) = intake::meter(request, known);
             let response = self.service.call(request);
-            return Box::pin(contained::call(async {
+            return Box::pin(contained(async {
                 let _intake = intake;
                 Ok(until_written(response.await?, caller.memory))
             }));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
-        Box::pin(contained::call(async move {
+        Box::pin(contained(async move {
             let known = match caller.log_in(&access, said).await {
                 Ok(known) => known,
                 Err(error) => return Ok(error_status(error).into_http()),

@@ -17,7 +17,7 @@ use twofold_sql_bind::{
 };
 use twofold_stream::subscription::{Action, ChangedRow, Field, Object, RowKind, SchemaChange, StreamTable};
 
-use super::query::sql_value;
+use crate::service::query::sql_value;
 
 /// A column's stored and declared types.
 type Types = (ColumnType, SqlType);

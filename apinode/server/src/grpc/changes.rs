@@ -34,9 +34,10 @@ use super::{
     Reply,
     change_messages::{RowEncoder, schema_change},
     known,
-    scan::RESPONSES,
+};
+use crate::service::{
+    responses::{Item, RESPONSES, Unwritten, contained},
     status::error_status,
-    unwritten::{Item, Unwritten},
 };
 
 /// The default limit on an API node's subscriptions. Each can hold about 40 MiB.
@@ -117,7 +118,7 @@ impl changes_server::Changes for Changes {
             responses: responses.clone(),
         };
         let subscription = subscriber.open(origin).await.map_err(error_status)?;
-        tokio::spawn(super::contained::stream(responses.clone(), async move {
+        tokio::spawn(contained(responses.clone(), async move {
             let error = tokio::select! {
                 Err(error) = subscriber.run(subscription) => error,
                 error = caller.watch.ended() => error,

@@ -21,10 +21,8 @@ use twofold_apinode_common::{
 use twofold_grpc::codec::{self, REQUEST_BYTES_MAX};
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::{
-    compression::{Encoding, decompressed},
-    status::error_status,
-};
+use super::compression::{Encoding, decompressed};
+use crate::service::status::error_status;
 
 /// The prefix of a message: a compression flag, and its length.
 pub(super) const HEADER: usize = 5;

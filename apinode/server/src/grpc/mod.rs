@@ -1,29 +1,19 @@
 //! The gRPC interface.
 
 mod access;
-pub(crate) mod automatic;
 mod change_messages;
 pub mod changes;
 mod compression;
-mod contained;
-pub(crate) mod convert;
 mod encoded;
-pub(crate) mod execute;
 mod health;
-mod ids;
 mod intake;
-pub(crate) mod operation;
-pub(crate) mod query;
 mod replies;
 mod requests;
-pub(crate) mod resolver;
-pub(crate) mod results;
-pub(crate) mod scan;
+mod scan;
 mod server;
 mod session;
 mod snapshot;
-pub mod status;
-pub(crate) mod unwritten;
+mod unwritten;
 
 use std::{
     borrow::Cow,
@@ -49,7 +39,7 @@ use twofold_apinode_common::{
     durations::{self, Slow},
     memory::SMALL_REQUEST,
 };
-use twofold_apinode_mysql::{self as sql, triggers::Triggers};
+use twofold_apinode_mysql::{self as sql};
 use twofold_client_driver::handle::{Handle, Held};
 use twofold_cluster_client::request::{Answer, Request as Ask};
 use twofold_grpc::{
@@ -59,24 +49,32 @@ use twofold_grpc::{
 use twofold_proto::{
     catalog::{constraint::split_name, disk_table::Storage},
     error::{Error, ErrorCode},
-    failure::{Failure, TransactionToken},
-    message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
+    message::{CatalogChange, TransactionState},
 };
 use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
-pub use access::Caller;
 use access::Guarded;
 use compression::with_compression;
 use encoded::{Encoded, Router, not_routed};
-use execute::{Assemble, Batch, Executed};
-use intake::{Intake, Messages};
-use query::{Call, Queries, Requests, Script};
+use intake::{Intake, Messages, is_refusal};
 use replies::{EXECUTE_RESULTS, Writer};
 pub use requests::compare_with_prost;
 pub use server::Server;
-use status::{error_status, status};
 use twofold_runtime::audit;
-use unwritten::{Calls, Counted, Unwritten};
+use unwritten::Counted;
+
+use crate::service::{
+    Service,
+    caller::Caller,
+    convert,
+    execute::{Assemble, Batch, Executed},
+    query::{Call, Requests, Script},
+    responses::Unwritten,
+    results,
+    scan::Scan,
+    status::{error_status, status},
+    token_bytes, unexpected,
+};
 
 /// What is kept of a call's deadline, or a quarter of it: a client that has given a call up hears no answer.
 const RETURN_TIME: Duration = Duration::from_millis(50);
@@ -87,13 +85,8 @@ type Reply<T> = Result<Response<T>, Status>;
 
 /// The service of one thread.
 #[derive(Clone, Debug)]
-pub struct Twofold {
-    pub(crate) handle: Handle,
-    pub(crate) queries: Queries,
-    triggers: Triggers,
-    calls: Calls,
-    /// Has the AUTO_INCREMENT counters.
-    sql: Arc<sql::Server>,
+struct Twofold {
+    service: Service,
     writer: Arc<Mutex<Writer>>,
 }
 
@@ -101,11 +94,11 @@ pub struct Twofold {
 ///
 /// # Errors
 /// If the descriptors are damaged, which a build cannot bring about.
-pub(crate) fn routes(service: Twofold, access: Access) -> Result<Routes, tonic_reflection::server::Error> {
-    let (handle, calls) = (service.handle.clone(), service.calls.clone());
+fn routes(twofold: Twofold, access: Access) -> Result<Routes, tonic_reflection::server::Error> {
+    let (handle, calls) = (twofold.service.handle.clone(), twofold.service.calls.clone());
     let (health, health_service) = tonic_health::server::health_reporter();
     spawn(health::report(health, handle.serving().subscribe()));
-    let service = Router::new(service);
+    let service = Router::new(twofold);
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(twofold_grpc::DESCRIPTORS)
@@ -210,10 +203,6 @@ fn state(state: TransactionState) -> pb::State {
     }
 }
 
-pub(crate) fn token_bytes(token: Option<TransactionToken>) -> Bytes {
-    token.map(|token| Bytes::from(token.encode())).unwrap_or_default()
-}
-
 /// A slow request of operations on these tables.
 fn slow<'t>(request: &str, tables: impl ExactSizeIterator<Item = &'t str>) -> Slow {
     let operations = Some(tables.len() as u64);
@@ -222,50 +211,9 @@ fn slow<'t>(request: &str, tables: impl ExactSizeIterator<Item = &'t str>) -> Sl
     Slow { what, operations, ..Slow::default() }
 }
 
-fn unexpected(answer: &Answer) -> Failure {
-    Error::new(ErrorCode::Internal, format!("unexpected response from the cluster client: {answer:?}")).into()
-}
-
 impl Twofold {
-    /// The service for the calling thread, which needs a runtime for local tasks.
-    pub(crate) fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
-        let queries = Queries::new(statements.clone(), handle.clone());
-        let triggers = Triggers::new(statements.clone(), handle.clone());
-        Twofold {
-            queries,
-            triggers,
-            handle,
-            calls: Calls::default(),
-            sql: statements,
-            writer: Arc::default(),
-        }
-    }
-
-    /// Fails if so many operations are queued that another request is not worth decoding.
-    pub(crate) fn check_load(&self) -> Result<(), Error> {
-        self.handle.check_calls(0, self.calls.waiting())
-    }
-
-    /// The outcome of the transaction with this signed token.
-    pub(crate) async fn outcome(
-        &self,
-        known: &Principal,
-        token: &[u8],
-    ) -> Result<pb::TransactionStatusResponse, Failure> {
-        known.share.take(1).await?;
-        known.current_identity()?;
-        let token = known.signer.verify(token)?;
-        let (state, epoch) = match self.handle.submit(Ask::Status(token)).await {
-            Answer::Status(TransactionStatus::Decided(Outcome::Committed(epoch))) => {
-                (pb::State::Committed, epoch.0)
-            }
-            Answer::Status(TransactionStatus::Decided(Outcome::Aborted)) => (pb::State::Aborted, 0),
-            Answer::Status(TransactionStatus::Pending) => (pb::State::Pending, 0),
-            Answer::Status(TransactionStatus::Finished) => (pb::State::Finished, 0),
-            Answer::Failed(failure) => return Err(failure),
-            other => return Err(unexpected(&other)),
-        };
-        Ok(pb::TransactionStatusResponse { state: state.into(), epoch })
+    fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
+        Twofold { service: Service::new(handle, statements), writer: Arc::default() }
     }
 
     async fn create(
@@ -276,7 +224,8 @@ impl Twofold {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
         let mut table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
-        let (tables, version) = (self.handle.tables().newest(), self.handle.cluster_version());
+        let (tables, version) =
+            (self.service.handle.tables().newest(), self.service.handle.cluster_version());
         for column in &mut table.columns {
             column.collation =
                 tables.contracting.collation_in(version, Some(split_name(&table.name).0), column.collation);
@@ -319,9 +268,9 @@ impl Twofold {
     }
 
     async fn try_change(&self, change: CatalogChange, allowed: Option<ErrorCode>) -> Result<(), Status> {
-        match self.handle.submit(Ask::Change(change)).await {
+        match self.service.handle.submit(Ask::Change(change)).await {
             Answer::Catalog(version) => {
-                self.handle.tables().wait_for(version).await;
+                self.service.handle.tables().wait_for(version).await;
                 Ok(())
             }
             Answer::Failed(failure) if Some(failure.error.code) == allowed => Ok(()),
@@ -368,7 +317,7 @@ impl Twofold {
         })?;
         let batch =
             Batch { handle: &known.handle, operations, mode, options: request.options.as_ref(), deadline };
-        let executed = self.run(&batch, known).await;
+        let executed = self.service.run(&batch, known).await;
         durations::GRPC.ended(began, || {
             let failure = match &executed {
                 Ok(executed) => (0..executed.count()).find_map(|index| executed.result(index).err()),
@@ -428,7 +377,7 @@ impl twofold_server::Twofold for Twofold {
     async fn scan(&self, request: Request<pb::ScanRequest>) -> Reply<Self::ScanStream> {
         let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
         known.share.take(1).await.map_err(error_status)?;
-        let scan = scan::Scan::new(&known.handle, &known, request.get_ref()).map_err(error_status)?;
+        let scan = Scan::new(&known.handle, &known, request.get_ref()).map_err(error_status)?;
         Ok(Response::new(scan.run(call, peer)))
     }
 
@@ -449,7 +398,7 @@ impl twofold_server::Twofold for Twofold {
                 Ok(Script::new(request))
             }))
         };
-        Ok(Response::new(self.queries.run(call(request, one, false))))
+        Ok(Response::new(self.service.queries.run(call(request, one, false))))
     }
 
     type QuerySessionStream = Unwritten<pb::SqlResponse>;
@@ -458,9 +407,13 @@ impl twofold_server::Twofold for Twofold {
         &self,
         request: Request<Streaming<pb::SqlRequest>>,
     ) -> Reply<Self::QuerySessionStream> {
-        let many =
-            |request| -> Requests { Box::pin(Messages::new(request).map(|next| next.map(Script::new))) };
-        Ok(Response::new(self.queries.run(call(request, many, true))))
+        let many = |request| -> Requests {
+            // After any other error, the call was cancelled or its connection broke.
+            let messages =
+                Messages::new(request).take_while(|next| next.as_ref().err().is_none_or(is_refusal));
+            Box::pin(messages.map(|next| next.map(Script::new)))
+        };
+        Ok(Response::new(self.service.queries.run(call(request, many, true))))
     }
 
     async fn create_table(&self, request: Request<pb::CreateTableRequest>) -> Reply<pb::CreateTableResponse> {
@@ -480,7 +433,7 @@ impl twofold_server::Twofold for Twofold {
     ) -> Reply<pb::SetTableStorageResponse> {
         let script = Script::setting_storage(request.get_ref()).map_err(error_status)?;
         let mut responses =
-            self.queries.run(call(request, |_| Box::pin(tokio_stream::once(Ok(script))), false));
+            self.service.queries.run(call(request, |_| Box::pin(tokio_stream::once(Ok(script))), false));
         match responses.next().await.transpose()? {
             Some(_) => Ok(Response::new(pb::SetTableStorageResponse {})),
             None => Err(Status::unavailable("the API node is stopping")),
@@ -499,7 +452,7 @@ impl twofold_server::Twofold for Twofold {
     }
 
     async fn list_tables(&self, request: Request<pb::ListTablesRequest>) -> Reply<pb::ListTablesResponse> {
-        let (tables, known) = (self.handle.tables().newest(), known(&request));
+        let (tables, known) = (self.service.handle.tables().newest(), known(&request));
         let identity = identity(&known)?;
         let names = tables.names().filter(|name| permit(&identity, name).is_ok());
         Ok(Response::new(pb::ListTablesResponse { names: names.map(String::from).collect() }))
@@ -509,7 +462,7 @@ impl twofold_server::Twofold for Twofold {
         &self,
         request: Request<pb::DescribeTableRequest>,
     ) -> Reply<pb::DescribeTableResponse> {
-        let (tables, known) = (self.handle.tables().newest(), known(&request));
+        let (tables, known) = (self.service.handle.tables().newest(), known(&request));
         let identity = identity(&known)?;
         let tables = Permitted { tables: &tables, identity: &identity };
         let schema = tables.table(&request.get_ref().name).map_err(error_status)?;
@@ -529,7 +482,7 @@ impl twofold_server::Twofold for Twofold {
         request: Request<pb::TransactionStatusRequest>,
     ) -> Reply<pb::TransactionStatusResponse> {
         let known = known(&request);
-        let outcome = self.outcome(&known, &request.get_ref().token).await;
+        let outcome = self.service.outcome(&known, &request.get_ref().token).await;
         outcome.map(Response::new).map_err(|failure| known.signer.sign_status(status(&failure)))
     }
 }

@@ -26,7 +26,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::results::{Done, failed};
+use crate::service::results::{Done, failed};
 
 /// The number of the field `results` in each response.
 pub(super) const EXECUTE_RESULTS: u8 = 1;

@@ -10,7 +10,8 @@ use twofold_proto::{
     time::ClusterTime,
 };
 
-use super::{super::results, *};
+use super::*;
+use crate::service::results;
 
 fn typed_value() -> impl Strategy<Value = (ColumnType, Value)> {
     use ColumnType::*;

@@ -12,7 +12,7 @@ use prost::{
 use twofold_grpc::v1 as pb;
 use twofold_proto::{limits::MESSAGE_BYTES_MAX, operation::OperationKind, row::value::ValueRef};
 
-use super::operation::{Expiry, Field, Operation, Part};
+use crate::service::operation::{Expiry, Field, Operation, Part};
 
 /// Wire types.
 const VARINT: u8 = 0;

@@ -1,6 +1,6 @@
 //! Scans, as streams of responses.
 
-use std::{net::SocketAddr, ops::Bound, sync::Arc, time::Instant};
+use std::{net::SocketAddr, time::Instant};
 
 use tokio::{
     sync::mpsc,
@@ -8,36 +8,16 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use twofold_apinode_common::{
-    auth::{
-        access::{Permitted, Principal, require},
-        logins::AccountWatch,
-    },
-    durations::{self, Slow},
-};
-use twofold_client_driver::{
-    handle::Handle,
-    scan::{ByIndex, Step, Steps},
-};
-use twofold_cluster_client::{scan::program, tables::Tables};
+use twofold_apinode_common::durations::{self, Slow};
+use twofold_client_driver::scan::Step;
 use twofold_grpc::v1 as pb;
-use twofold_proto::{
-    catalog::schema::Schema,
-    error::{Error, ErrorCode},
-    failure::Failure,
-    row::value::ValueRef,
-};
-use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
-use super::{
-    convert::{columns, conditions, value},
+use crate::service::{
+    responses::{Item, RESPONSES, Unwritten, contained},
     results::scanned,
+    scan::{Scan, too_late},
     status::{error_status, status},
-    unwritten::{Item, Unwritten},
 };
-
-/// Responses that wait for the client to read them.
-pub(super) const RESPONSES: usize = 2;
 
 /// Runs a scan, for no longer than this.
 pub(super) async fn within(
@@ -48,67 +28,7 @@ pub(super) async fn within(
     timeout(limit, scan).await.unwrap_or_else(|_| Err(error_status(too_late())))
 }
 
-pub(crate) fn too_late() -> Error {
-    Error::new(ErrorCode::Timeout, "the scan exceeded its deadline")
-}
-
-/// What is to be gone through.
-fn by_index(range: &pb::IndexRange) -> Result<ByIndex, Error> {
-    let owned = |given: &pb::Value| value(given).map(ValueRef::into_owned);
-    let bound = |given: &Option<pb::Value>| given.as_ref().map(owned).transpose();
-    Ok(ByIndex {
-        name: range.index.clone(),
-        equal: range.equal.iter().map(owned).collect::<Result<_, _>>()?,
-        lower: bound(&range.from)?.map_or(Bound::Unbounded, Bound::Included),
-        upper: bound(&range.before)?.map_or(Bound::Unbounded, Bound::Excluded),
-        descending: range.descending,
-    })
-}
-
-/// A scan that has been checked.
-pub(crate) struct Scan {
-    pub schema: Arc<Schema>,
-    pub columns: Vec<u16>,
-    steps: Steps,
-    identity: Identity,
-    watch: AccountWatch,
-}
-
 impl Scan {
-    pub(super) fn new(handle: &Handle, known: &Principal, request: &pb::ScanRequest) -> Result<Scan, Error> {
-        Scan::with_tables(handle, &handle.tables().newest(), known, request)
-    }
-
-    /// For a request whose values were converted for these table definitions.
-    pub(crate) fn with_tables(
-        handle: &Handle,
-        tables: &Tables,
-        known: &Principal,
-        request: &pb::ScanRequest,
-    ) -> Result<Scan, Error> {
-        let (mut identity, mut watch) = (known.identity.clone(), known.watch.clone());
-        watch.update(&mut identity)?;
-        let schema =
-            Permitted { tables, identity: &identity }.table_for(&request.table, Privilege::Select)?.clone();
-        let columns = columns(&schema, request.columns.as_ref())?;
-        let filter = conditions(&schema, &request.filter)?;
-        let program = program(&columns, &filter, None);
-        let mut steps = Steps::new(handle, &schema, program, request.limit, request.batch_rows);
-        if let Some(range) = &request.by_index {
-            steps = steps.by_index(by_index(range)?.ranges(&schema, tables.partitions)?);
-        }
-        Ok(Scan { schema, columns, steps, identity, watch })
-    }
-
-    /// The next rows, if the user may still read them.
-    pub(crate) async fn step(&mut self) -> Result<Option<Step>, Failure> {
-        let step = self.steps.next_following().await?;
-        if step.is_some() && self.watch.update(&mut self.identity)? {
-            require(&self.identity, &self.schema.name, Privilege::Select)?;
-        }
-        Ok(step)
-    }
-
     /// Runs it until it is through, nobody reads it, or its time is up.
     pub(super) fn run(
         self,
@@ -116,7 +36,7 @@ impl Scan {
         peer: Option<SocketAddr>,
     ) -> Unwritten<pb::ScanResponse> {
         let (sender, receiver) = mpsc::channel(RESPONSES);
-        tokio::spawn(super::contained::stream(sender.clone(), async move {
+        tokio::spawn(contained(sender.clone(), async move {
             let (began, schema, mut sent) = (Instant::now(), self.schema.clone(), 0);
             let ended = within(limit, self.send(&sender, |response| response, &mut sent)).await;
             durations::GRPC.ended(began, || {

@@ -27,7 +27,8 @@ use twofold_apinode_mysql as sql;
 use twofold_client_driver::handle::Handle;
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 
-use super::{Caller, Twofold, compression, routes};
+use super::{Twofold, compression, intake, routes};
+use crate::service::caller::Caller;
 
 /// The unread request data of a call and of a connection. See `QUEUED_MAX` in `intake.rs` for their ratio.
 const STREAM_WINDOW: u32 = 256 << 10;
@@ -156,6 +157,7 @@ async fn set_up(stream: TcpStream, access: &Access) -> io::Result<Connection> {
     stream.peek(&mut [0]).await?;
     let stream = access.accept(stream, GRPC).await?;
     let caller = Caller::new("gRPC", &stream)?;
+    caller.memory.queued_messages.set_limit(intake::QUEUED_MAX);
     let memory = caller.memory.clone();
     Ok(Watched(Accepted::new(stream, caller), memory))
 }

@@ -45,16 +45,20 @@ use twofold_sql_accounts::account::Identity;
 use twofold_sql_runner::{NewRows, RowSession, accounts::revoked};
 
 use super::{
-    Twofold, convert,
+    Twofold,
     encoded::Encoded,
-    execute::{Assemble, assemblies},
-    ids::{self, Ids},
     intake::{Messages, is_refusal},
     replies::{self, SESSION_RESULTS, Writer},
-    requests, results, slow, state,
+    requests, slow, state,
+};
+use crate::service::{
+    Service, convert,
+    execute::{Assemble, assemblies},
+    ids::{self, Ids},
+    responses::{Item, Unwritten, contained},
+    results,
     status::{error_message, error_status},
     token_bytes, unexpected,
-    unwritten::{Item, Unwritten},
 };
 
 /// Requests of a session that have not been answered; more wait in the client.
@@ -113,20 +117,20 @@ struct Session {
 
 /// Serves a session until its client ends it or is gone.
 pub(super) fn open(
-    service: Twofold,
+    twofold: Twofold,
     known: Arc<Principal>,
     requests: Messages<Encoded>,
     limit: Option<Duration>,
     peer: Option<SocketAddr>,
 ) -> Unwritten<Encoded> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
-    tokio::spawn(super::contained::stream(sender.clone(), async move {
-        let server = service.sql.clone();
+    tokio::spawn(contained(sender.clone(), async move {
+        let server = twofold.service.sql.clone();
         let place = server.connections.enter(peer);
         place.presence.is_of(&known.identity.account);
         place.presence.rests(&None);
         let live = async {
-            let served = serve(service, known.clone(), &place.presence, requests, &sender, peer);
+            let served = serve(twofold, known.clone(), &place.presence, requests, &sender, peer);
             let Some(limit) = limit else {
                 served.await;
                 return Ok(());
@@ -153,7 +157,7 @@ pub(super) fn open(
 
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
-    Twofold { sql, triggers, writer, .. }: Twofold,
+    Twofold { service: Service { sql, triggers, .. }, writer }: Twofold,
     known: Arc<Principal>,
     presence: &Arc<sql::Presence>,
     mut requests: Messages<Encoded>,

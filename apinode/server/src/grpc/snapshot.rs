@@ -13,32 +13,28 @@ use twofold_proto::{
     ids::TableSet,
 };
 
-use super::{
-    Twofold,
-    encoded::Encoded,
+use super::{Twofold, encoded::Encoded, identity, intake::Messages, replies::SNAPSHOT_RESULTS, scan::within};
+use crate::service::{
     execute::Batch,
-    identity,
-    intake::Messages,
-    replies::SNAPSHOT_RESULTS,
-    scan::{RESPONSES, Scan, within},
+    responses::{Item, RESPONSES, Unwritten, contained},
+    scan::Scan,
     status::{error_status, status},
-    unwritten::{Item, Unwritten},
 };
 
 /// Opens a snapshot and serves the requests on it until the stream ends, fails or exceeds its time limit.
 pub(super) fn open(
-    service: Twofold,
+    twofold: Twofold,
     known: Arc<Principal>,
     requests: Messages<pb::SnapshotRequest>,
     limit: Option<Duration>,
 ) -> Unwritten<Encoded> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
-    tokio::spawn(super::contained::stream(sender.clone(), async move {
+    tokio::spawn(contained(sender.clone(), async move {
         let ended = tokio::select! {
             biased;
             error = known.watch.ended() => Err(error_status(error)),
             () = sender.closed() => Ok(()),
-            ended = within(limit, serve(service, &known, requests, &sender)) => ended,
+            ended = within(limit, serve(twofold, &known, requests, &sender)) => ended,
         };
         if let Err(status) = ended {
             // The client may be gone.
@@ -49,7 +45,7 @@ pub(super) fn open(
 }
 
 async fn serve(
-    service: Twofold,
+    twofold: Twofold,
     known: &Principal,
     mut requests: Messages<pb::SnapshotRequest>,
     sender: &mpsc::Sender<Item<Encoded>>,
@@ -73,9 +69,9 @@ async fn serve(
                     options: None,
                     deadline: None,
                 };
-                let executed = service.run_once(&batch, (&*identity(known)?, None)).await;
+                let executed = twofold.service.run_once(&batch, (&*identity(known)?, None)).await;
                 let executed = executed.map_err(|failure| status(&failure))?;
-                (last(service.encode(&executed, SNAPSHOT_RESULTS, known)), executed.held)
+                (last(twofold.encode(&executed, SNAPSHOT_RESULTS, known)), executed.held)
             }
             Some(Read::Scan(request)) => {
                 known.share.take(1).await.map_err(error_status)?;

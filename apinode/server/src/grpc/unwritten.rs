@@ -2,62 +2,22 @@
 
 use std::{
     convert::Infallible,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use http_body_util::BodyExt;
 use prost::bytes::Bytes;
-use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{
-    Response, Status,
+    Response,
     body::Body,
     codegen::{BoxFuture, Service, http},
     server::NamedService,
 };
 use twofold_apinode_common::memory::{Connection, UnreadResponse};
-use twofold_client_driver::{
-    admission::Places,
-    handle::{Handle, Held},
-};
+use twofold_client_driver::handle::{Handle, Held};
 
-use twofold_proto::error::Error;
-
-use super::status::error_status;
-
-/// A response of a stream, and what is held for it.
-pub(super) type Item<T> = (Result<T, Status>, Option<Held>);
-
-/// Responses of a stream. What is held for one is given back when the next is asked for, which is when it is written but
-/// for the connection's own buffers.
-#[derive(Debug)]
-pub struct Unwritten<T> {
-    responses: ReceiverStream<Item<T>>,
-    written: Option<Held>,
-}
-
-impl<T> Unwritten<T> {
-    pub(super) fn new(responses: ReceiverStream<Item<T>>) -> Unwritten<T> {
-        Unwritten { responses, written: None }
-    }
-}
-
-impl<T> Stream for Unwritten<T> {
-    type Item = Result<T, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.written = None;
-        Pin::new(&mut self.responses).poll_next(context).map(|item| {
-            let (response, held) = item?;
-            self.written = held;
-            Some(response)
-        })
-    }
-}
+use crate::service::{calls::Calls, status::error_status};
 
 /// What is held for a response that is no stream, on its way to [`until_written`].
 #[derive(Clone, Debug)]
@@ -95,67 +55,6 @@ pub(super) fn until_written(
         Bytes::from_owner(Owned { bytes, _held: held.clone(), _unread: connection.unread_response() })
     };
     response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&own))))
-}
-
-/// Operations that count of one call that waits: by itself none keeps the others out.
-const WAITING_MAX: usize = 1024;
-
-/// The calls of a thread.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Calls {
-    /// Those that are not answered.
-    open: Counter,
-    /// Operations that wait to be admitted.
-    waiting: Counter,
-}
-
-impl Calls {
-    /// Operations that wait to be admitted.
-    pub fn waiting(&self) -> usize {
-        self.waiting.0.load(Ordering::Relaxed)
-    }
-
-    /// Counts a call until the result is dropped.
-    ///
-    /// # Errors
-    /// `TF-3003`: too many others wait.
-    pub fn open(&self, handle: &Handle) -> Result<Counts, Error> {
-        let call = self.open.add(1);
-        handle.check_calls(call.before, self.waiting()).map(|()| call)
-    }
-
-    /// Waits until so many operations of a call are admitted.
-    ///
-    /// # Errors
-    /// `TF-3003`: too many wait already, or that takes too long.
-    pub async fn admit(&self, operations: usize, handle: &Handle) -> Result<Places, Error> {
-        let waiting = self.waiting.add(operations.min(WAITING_MAX));
-        handle.check_calls(0, waiting.before)?;
-        handle.admit(operations).await
-    }
-}
-
-#[derive(Clone, Debug, Default)]
-struct Counter(Arc<AtomicUsize>);
-
-/// Something counts until this is dropped.
-pub(super) struct Counts {
-    counter: Counter,
-    count: usize,
-    /// What counted before.
-    before: usize,
-}
-
-impl Counter {
-    fn add(&self, count: usize) -> Counts {
-        Counts { before: self.0.fetch_add(count, Ordering::Relaxed), count, counter: self.clone() }
-    }
-}
-
-impl Drop for Counts {
-    fn drop(&mut self) {
-        self.counter.0.fetch_sub(self.count, Ordering::Relaxed);
-    }
 }
 
 /// A service that refuses calls, unread, while too many others wait.

@@ -38,14 +38,14 @@ use super::{
     output::{Format, Integers},
     problem::{Problem, malformed},
 };
-use crate::grpc::{Caller, Twofold};
+use crate::service::{Service, caller::Caller};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const BODY_TIME: Duration = Duration::from_secs(60);
 
 /// The state that the requests of a connection share.
 pub(super) struct Connection {
-    pub service: Twofold,
+    pub service: Service,
     pub access: Access,
     pub caller: Caller,
     /// The connection counts against the quota of its latest user.
@@ -146,7 +146,7 @@ impl Parameters {
 }
 
 impl Call {
-    pub fn service(&self) -> &Twofold {
+    pub fn service(&self) -> &Service {
         &self.connection.service
     }
 

@@ -41,7 +41,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,
 };
-use tonic::codegen::Service;
+use tonic::codegen::Service as _;
 use twofold_apinode_common::{
     auth::access::Access,
     durations::{self, Slow},
@@ -62,7 +62,7 @@ use twofold_runtime::{
 };
 
 use self::{call::Connection, problem::Problem};
-use crate::grpc::{Caller, Twofold};
+use crate::service::{Service, caller::Caller};
 
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -116,7 +116,7 @@ impl Server {
         statements: Arc<twofold_apinode_mysql::Server>,
         access: Access,
     ) {
-        let service = Twofold::new(handle, statements);
+        let service = Service::new(handle, statements);
         let thread = Thread { server: self.clone(), router: router(), service, access };
         self.seats.clone().serve(place, listener, Rc::new(thread)).await;
     }
@@ -171,7 +171,7 @@ async fn health(Extension(connection): Extension<Arc<Connection>>) -> Response {
 struct Thread {
     pub(crate) server: Arc<Server>,
     router: Router,
-    service: Twofold,
+    service: Service,
     access: Access,
 }
 

@@ -21,7 +21,7 @@ use super::{
     problem::malformed,
     value::{operand, stored},
 };
-use crate::grpc::{
+use crate::service::{
     automatic::Automatic, convert, execute::Assemble, operation::Operation, resolver::Resolver, results,
 };
 

@@ -19,7 +19,7 @@ use twofold_proto::{
 };
 
 use super::output;
-use crate::grpc::{status::error_message, token_bytes};
+use crate::service::{status::error_message, token_bytes};
 
 /// Bytes of a message, which can quote the request.
 const MESSAGE_MAX: usize = 1024;

@@ -19,7 +19,7 @@ use super::{
     problem::{Problem, malformed},
     value::{base64, operand, stored},
 };
-use crate::grpc::{
+use crate::service::{
     execute::{Assemble, Batch, Executed},
     results::Done,
     token_bytes,

@@ -18,7 +18,7 @@ use super::{
     problem::{Problem, malformed},
     value::operand,
 };
-use crate::grpc::{
+use crate::service::{
     results::scanned_row,
     scan::{Scan, too_late},
 };

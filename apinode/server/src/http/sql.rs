@@ -21,10 +21,10 @@ use super::{
     problem::{Problem, malformed},
     value::base64,
 };
-use crate::grpc::{
+use crate::service::{
     convert,
     query::{self, Script},
-    unwritten::Unwritten,
+    responses::Unwritten,
 };
 
 /// As in MySQL.

@@ -6,7 +6,7 @@ use twofold_apinode_common::auth::access::{Permitted, permit};
 use twofold_expr::declared::type_text;
 
 use super::{call::Call, operation::catalog_name, output, problem::Problem};
-use crate::grpc::results::definition;
+use crate::service::results::definition;
 
 pub(super) async fn list(call: Call) -> Result<Response, Problem> {
     call.parameters(&[])?;

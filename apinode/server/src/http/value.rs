@@ -19,7 +19,7 @@ use twofold_proto::{
 };
 
 use super::json::Scalar;
-use crate::grpc::results;
+use crate::service::results;
 
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
 

@@ -19,7 +19,7 @@ use twofold_stream::{
     replication::{Mode, Source},
 };
 
-use crate::grpc::status::error_status;
+use crate::service::status::error_status;
 
 /// The streams and probes of one API node.
 const STREAMS_MAX: usize = 16;

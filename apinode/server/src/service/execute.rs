@@ -25,7 +25,7 @@ use twofold_sql_accounts::account::Identity;
 use twofold_sql_runner::{NewRows, RowSession};
 
 use super::{
-    Twofold,
+    Service,
     automatic::Automatic,
     convert,
     ids::{self, Ids},
@@ -73,7 +73,7 @@ impl Assemble for pb::Operation {
 }
 
 /// One pass over these operations, which assembles each when it is read.
-pub(super) fn assemblies<'a>(
+pub(crate) fn assemblies<'a>(
     operations: impl ExactSizeIterator<Item = &'a (impl Assemble + 'a)>,
     tables: &'a Permitted<'_>,
     handle: &'a Handle,
@@ -97,7 +97,7 @@ pub(crate) struct Batch<'r, T> {
 }
 
 /// The present privileges of a request's user, and that user if the request may write.
-pub(super) type User<'u> = (&'u Identity, Option<&'u Principal>);
+pub(crate) type User<'u> = (&'u Identity, Option<&'u Principal>);
 
 /// The results of a [`Batch`], still in the cluster's encoding.
 #[derive(Default)]
@@ -163,7 +163,7 @@ fn is_stale(outcome: &Result<Executed, Failure>, has_newer_catalog: impl Fn() ->
     })
 }
 
-impl Twofold {
+impl Service {
     /// Runs a batch within the user's quota.
     pub(crate) async fn run(
         &self,
@@ -183,7 +183,7 @@ impl Twofold {
         }
     }
 
-    pub(super) async fn run_once(
+    pub(crate) async fn run_once(
         &self,
         batch: &Batch<'_, impl Assemble>,
         user: User<'_>,

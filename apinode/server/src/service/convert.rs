@@ -53,7 +53,7 @@ fn check(value: Option<ValueRef<'_>>) -> Result<ValueRef<'_>, Error> {
 
 /// Like [`value`].
 #[inline]
-pub(super) fn value_of<'f>(field: &'f Field<'_>) -> Result<ValueRef<'f>, Error> {
+pub(crate) fn value_of<'f>(field: &'f Field<'_>) -> Result<ValueRef<'f>, Error> {
     check(field.value.as_ref().map(ValueRef::borrowed))
 }
 

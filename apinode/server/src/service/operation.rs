@@ -8,7 +8,7 @@ use twofold_proto::{operation::OperationKind, row::value::ValueRef};
 
 /// The list or map of an operation's message that a [`Field`] belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Part {
+pub(crate) enum Part {
     Key,
     Row,
     Set,
@@ -32,7 +32,7 @@ impl Part {
 
 /// A key value, a column with its value, or a column to return.
 #[derive(Debug)]
-pub(super) struct Field<'a> {
+pub(crate) struct Field<'a> {
     pub part: Part,
     pub name: &'a str,
     /// As the client sent it: possibly unset, or not finite.
@@ -41,7 +41,7 @@ pub(super) struct Field<'a> {
 
 /// In milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Expiry {
+pub(crate) enum Expiry {
     At(u64),
     In(u64),
 }
@@ -49,19 +49,19 @@ pub(super) enum Expiry {
 /// A [`pb::Operation`] that has not been checked against its table.
 #[derive(Debug, Default)]
 pub(crate) struct Operation<'a> {
-    pub(super) table: &'a str,
-    pub(super) kind: Option<OperationKind>,
+    pub(crate) table: &'a str,
+    pub(crate) kind: Option<OperationKind>,
     /// Ordered by part, and in a map by name. The order decides which of several mistakes is reported.
-    pub(super) fields: SmallVec<[Field<'a>; 2]>,
-    pub(super) conditions: Cow<'a, [pb::Condition]>,
-    pub(super) expiry: Option<Expiry>,
-    pub(super) lock: i32,
-    pub(super) version: bool,
-    pub(super) returns_old: bool,
-    pub(super) returns_new: bool,
+    pub(crate) fields: SmallVec<[Field<'a>; 2]>,
+    pub(crate) conditions: Cow<'a, [pb::Condition]>,
+    pub(crate) expiry: Option<Expiry>,
+    pub(crate) lock: i32,
+    pub(crate) version: bool,
+    pub(crate) returns_old: bool,
+    pub(crate) returns_new: bool,
 }
 
-pub(super) fn unchecked_value(value: &pb::Value) -> Option<ValueRef<'_>> {
+pub(crate) fn unchecked_value(value: &pb::Value) -> Option<ValueRef<'_>> {
     use pb::value::Kind;
     Some(match value.kind.as_ref()? {
         Kind::NullValue(_) => ValueRef::Null,
@@ -153,7 +153,7 @@ impl<'a> Operation<'a> {
 
     /// Whether it reads a whole row, and asks for nothing else.
     #[inline]
-    pub(super) fn is_plain_read(&self) -> bool {
+    pub(crate) fn is_plain_read(&self) -> bool {
         self.kind == Some(OperationKind::Read)
             && self.lock == pb::Lock::None as i32
             && !self.version
@@ -161,11 +161,11 @@ impl<'a> Operation<'a> {
             && self.fields.iter().all(|field| field.part == Part::Key)
     }
 
-    pub(super) fn part(&self, part: Part) -> impl Iterator<Item = &Field<'a>> {
+    pub(crate) fn part(&self, part: Part) -> impl Iterator<Item = &Field<'a>> {
         self.fields.iter().filter(move |field| field.part == part)
     }
 
-    pub(super) fn assignments(&self) -> impl Iterator<Item = &Field<'a>> {
+    pub(crate) fn assignments(&self) -> impl Iterator<Item = &Field<'a>> {
         self.fields.iter().filter(|field| field.part.is_assignment())
     }
 }

@@ -30,19 +30,16 @@ use twofold_sql_wire::result::{Done, ResultColumn};
 
 use super::{
     convert,
-    intake::is_refusal,
+    responses::{Item, RESPONSES, Unwritten, contained},
     status::{sql_error_message, sql_failure, sql_status},
     token_bytes,
-    unwritten::{Item, Unwritten},
 };
 
 /// Bytes of rows that are sent together, about.
 const RESPONSE_BYTES: usize = 64 << 10;
-/// Responses that wait for the client to read them.
-const RESPONSES: usize = 2;
 
 type Responses = mpsc::Sender<Item<pb::SqlResponse>>;
-/// What a client asks, one after the other.
+/// The requests of a session. An error ends the session, and is reported to its client.
 pub(crate) type Requests = Pin<Box<dyn Stream<Item = Result<Script, Status>> + Send>>;
 
 /// The statements of one request.
@@ -55,12 +52,12 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    pub(super) fn new(pb::SqlRequest { sql, parameters, database }: pb::SqlRequest) -> Script {
+    pub(crate) fn new(pb::SqlRequest { sql, parameters, database }: pb::SqlRequest) -> Script {
         Script { sql, database, values: parameters.iter().map(datum).collect() }
     }
 
     /// The ALTER TABLE that carries out a request.
-    pub(super) fn setting_storage(request: &pb::SetTableStorageRequest) -> Result<Script, Error> {
+    pub(crate) fn setting_storage(request: &pb::SetTableStorageRequest) -> Result<Script, Error> {
         let storage = match request.storage() {
             pb::Storage::Disk => "DISK",
             pb::Storage::Memory => "MEMORY",
@@ -106,10 +103,7 @@ impl Queries {
         let thread = server.thread(handle);
         spawn_local(async move {
             while let Some((call, responses)) = calls.recv().await {
-                spawn_local(super::contained::stream(
-                    responses.clone(),
-                    call.serve(thread.clone(), responses),
-                ));
+                spawn_local(contained(responses.clone(), call.serve(thread.clone(), responses)));
             }
         });
         Queries(sender)
@@ -205,12 +199,11 @@ impl Session<'_> {
             };
             let request = match next {
                 Some(Ok(request)) => request,
-                Some(Err(status)) if is_refusal(&status) => {
+                Some(Err(status)) => {
                     self.runner.reset().await;
                     return Err(status);
                 }
-                // The call has ended or was cancelled, or its connection broke.
-                _ => break,
+                None => break,
             };
             let is_kill =
                 request.sql.trim_start().get(..4).is_some_and(|word| word.eq_ignore_ascii_case("KILL"));
@@ -394,7 +387,7 @@ impl Writer for ResponseWriter<'_> {
 }
 
 /// A value of this type.
-pub(super) fn sql_value(sql_type: SqlType, datum: &Datum) -> pb::Value {
+pub(crate) fn sql_value(sql_type: SqlType, datum: &Datum) -> pb::Value {
     let kind = match (datum, sql_type.kind()) {
         (Datum::Null, _) => ValueKind::NullValue(true),
         (_, Kind::Float | Kind::Double) => ValueKind::FloatValue(datum.to_f64()),

@@ -23,10 +23,10 @@ use twofold_sql_runner::counters::id_max;
 use super::status::sql_failure;
 
 /// How often an operation gets another id because a row has its id already.
-pub(super) const RETRIES_MAX: u32 = 11;
+pub(crate) const RETRIES_MAX: u32 = 11;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Counter {
+pub(crate) enum Counter {
     AutoIncrement,
     HiddenKey,
 }
@@ -43,7 +43,7 @@ struct Use {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Ids {
+pub(crate) struct Ids {
     /// Those of the latest pass, in the order of their operations.
     uses: Vec<Use>,
     reserved: BTreeMap<(usize, Counter), Result<u64, Error>>,

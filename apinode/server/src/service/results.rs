@@ -47,7 +47,7 @@ pub(crate) struct Done<'r> {
 
 /// Decodes the result of an operation; `None` for a read that found no row.
 #[inline]
-pub(super) fn parse<'r>(
+pub(crate) fn parse<'r>(
     shape: &'r Shape,
     key: &'r [u8],
     outcome: Result<&'r [u8], &Failure>,

@@ -41,7 +41,7 @@ pub(crate) struct Automatic<'a> {
 }
 
 /// Whether an operation needs more than its own values and constant defaults.
-pub(super) fn applies(table: &Resolved<'_>, given: &request::Operation<'_>) -> bool {
+pub(crate) fn applies(table: &Resolved<'_>, given: &request::Operation<'_>) -> bool {
     match given.kind {
         Some(OperationKind::Insert | OperationKind::Write) => {
             table.has_automatic
@@ -53,14 +53,14 @@ pub(super) fn applies(table: &Resolved<'_>, given: &request::Operation<'_>) -> b
 }
 
 impl<'a> Automatic<'a> {
-    pub(super) fn new(identity: &'a Identity, handle: &'a Handle, ids: &'a mut Ids) -> Automatic<'a> {
+    pub(crate) fn new(identity: &'a Identity, handle: &'a Handle, ids: &'a mut Ids) -> Automatic<'a> {
         ids.begin_pass();
         let (supplied, tables) = Default::default();
         Automatic { identity, handle, ids, operation: 0, supplied, now: None, session: None, tables }
     }
 
     /// Assembles the operation with this index. An invalid one leaves the counters alone.
-    pub(super) fn operation<T>(
+    pub(crate) fn operation<T>(
         &mut self,
         index: usize,
         assemble: impl FnOnce(&mut Self) -> Result<T, Error>,
@@ -77,7 +77,7 @@ impl<'a> Automatic<'a> {
     }
 
     /// Like [`Assembly::of_row`]. NULL for an AUTO_INCREMENT column asks for the next id.
-    pub(super) fn new_row(
+    pub(crate) fn new_row(
         &mut self,
         kind: OperationKind,
         schema: &Arc<Schema>,
@@ -136,7 +136,7 @@ impl<'a> Automatic<'a> {
     }
 
     /// Completes an assembled operation with the columns that follow its assignments.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         &mut self,
         assembly: &mut Assembly,
         given: &request::Operation<'_>,
