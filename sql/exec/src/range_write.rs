@@ -25,6 +25,7 @@ use twofold_sql_plan::{
     Access, Wish,
     access_path::{Choice, choose},
     estimate::without_effects,
+    filter::with_long_lists,
     operators::{Node, Plan, Scan},
     sequence::references_itself,
 };
@@ -232,8 +233,15 @@ impl<'e> Env<'e> {
         {
             return None;
         }
+        let long_lists = || with_long_lists(&scan.table, scan.filter.as_ref(), &self.context);
         let conditions = match reader.is_filtered {
             true => reader.conditions.clone(),
+            false
+                if ranges.len() > RANGES_MAX
+                    && let Ok(Some(all)) = without_effects(&self.context, long_lists) =>
+            {
+                all
+            }
             false => write.write.filter_as_expression(self)?,
         };
         let template = write.template(conditions);

@@ -43,8 +43,39 @@ pub fn push_down(
     context: &Context<'_>,
     builder: &mut FilterBuilder,
 ) -> Result<Pushed, SqlError> {
+    push_down_within(table, filter, context, builder, ALTERNATIVES_MAX)
+}
+
+/// The whole condition, with lists as long as a request allows. That suits the few rows that the lists' own ranges find.
+///
+/// # Errors
+/// Those of values that are computed.
+pub fn with_long_lists(
+    table: &BoundTable,
+    filter: Option<&Expr>,
+    context: &Context<'_>,
+) -> Result<Option<FilterBuilder>, SqlError> {
+    let mut builder = FilterBuilder::new();
+    let pushed = push_down_within(table, filter, context, &mut builder, usize::MAX)?;
+    Ok((pushed == Pushed::All).then_some(builder))
+}
+
+#[derive(Clone, Copy)]
+struct Limits {
+    depth: usize,
+    alternatives: usize,
+}
+
+fn push_down_within(
+    table: &BoundTable,
+    filter: Option<&Expr>,
+    context: &Context<'_>,
+    builder: &mut FilterBuilder,
+    alternatives: usize,
+) -> Result<Pushed, SqlError> {
     let Some(filter) = filter else { return Ok(Pushed::All) };
-    let pushed = conjunction(table, filter.conjuncts(), context, builder, DEPTH_MAX)?;
+    let limits = Limits { depth: DEPTH_MAX, alternatives };
+    let pushed = conjunction(table, filter.conjuncts(), context, builder, limits)?;
     if is_too_large(builder) {
         *builder = FilterBuilder::new();
         return Ok(Pushed::Nothing);
@@ -62,11 +93,11 @@ fn conjunction(
     parts: &[Expr],
     context: &Context<'_>,
     builder: &mut FilterBuilder,
-    depth: usize,
+    limits: Limits,
 ) -> Result<Pushed, SqlError> {
     let (mut any, mut all) = (false, true);
     for part in parts {
-        let pushed = condition(table, part, context, builder, depth)?;
+        let pushed = condition(table, part, context, builder, limits)?;
         any |= pushed > Pushed::Nothing;
         all &= pushed == Pushed::All;
     }
@@ -84,11 +115,12 @@ fn condition(
     expr: &Expr,
     context: &Context<'_>,
     builder: &mut FilterBuilder,
-    depth: usize,
+    limits: Limits,
 ) -> Result<Pushed, SqlError> {
-    let Some(deeper) = depth.checked_sub(1).filter(|_| !is_too_large(builder)) else {
+    let Some(depth) = limits.depth.checked_sub(1).filter(|_| !is_too_large(builder)) else {
         return Ok(Pushed::Nothing);
     };
+    let deeper = Limits { depth, ..limits };
     match as_own(table, expr) {
         Expr::All(parts) => {
             let mut list = FilterBuilder::new();
@@ -98,7 +130,7 @@ fn condition(
             }
             Ok(pushed)
         }
-        Expr::Any(parts) if parts.len() <= ALTERNATIVES_MAX => {
+        Expr::Any(parts) if parts.len() <= limits.alternatives => {
             let mut list = FilterBuilder::new();
             let mut least = Pushed::All;
             for part in parts.iter() {
@@ -173,7 +205,7 @@ fn condition(
             }
             _ => Ok(Pushed::Nothing),
         },
-        Expr::In(of, values) if values.len() <= ALTERNATIVES_MAX => match &**of {
+        Expr::In(of, values) if values.len() <= limits.alternatives => match &**of {
             Expr::Column(column, _) if values.iter().all(Expr::is_constant) => {
                 let mut list = FilterBuilder::new();
                 for value in values.iter() {
