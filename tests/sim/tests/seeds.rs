@@ -40,8 +40,7 @@ use twofold_sim::{
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
 /// Seeds that reach the paths in `RARE` together. The rest of the fixed set follows only if they no longer do.
-const RARE_PATH_SEEDS: &[u64] =
-    &[5, 11, 19, 39, 76, 94, 125, 368, 496, 9268, 1_000_002, 1_000_014, 2_000_000];
+const RARE_PATH_SEEDS: &[u64] = &[5, 11, 19, 39, 76, 94, 125, 368, 496, 555, 1_000_002, 1_000_014, 2_000_000];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
@@ -61,7 +60,7 @@ const SHORT_DISK_SEEDS: &[u64] = &[1_500_000, 1_500_015, 1_500_018, 2_000_023, 2
 /// The first seed with isolation checks in which a node dies between two slices. It runs ahead of its turn.
 const RARE_ISOLATION_SEED: u64 = 2970;
 /// Likewise, the first seed that removes the first node group.
-const RARE_MOVE_SEED: u64 = 100_065;
+const RARE_MOVE_SEED: u64 = 100_066;
 /// Fresh ones, besides.
 const FRESH: u64 = 5;
 /// So many fresh seeds are searched for the workloads that those lack.
