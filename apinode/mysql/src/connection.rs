@@ -612,7 +612,7 @@ impl Connection {
             }
         };
         let columns = match &**statement {
-            Statement::Select(select) if !matches!(select.delivery, Delivery::Assign(_)) => {
+            Statement::Select(select) if !matches!(select.delivery, Delivery::Assign { .. }) => {
                 select.columns(&[])
             }
             Statement::Show(show) => show.columns(),

@@ -27,7 +27,7 @@ use twofold_redis::{
     resp::Output,
     spec::{Args, Command},
     stream_read::{StreamRead, is_stream_read},
-    value::{KeyType, Type},
+    value::KeyType,
 };
 use twofold_redis_engine::{Engine, Stop, multikey};
 
@@ -52,7 +52,7 @@ const TIMEOUT_MS_MAX: u64 = 1_000_000_000_000;
 /// What a client waits for in one key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Wanted {
-    Element(Type),
+    Element(KeyType),
     /// The words of the [probe](StreamRead::probe), and for XREAD the client's ID.
     Entry(Vec<Vec<u8>>, Option<u64>),
 }
@@ -152,7 +152,7 @@ async fn poll_key(engine: &Engine, (db, wanted, key): &Key) {
 async fn any_is_ready(engine: &Engine, keys: &[Key]) -> Result<bool, Stop> {
     for (db, wanted, key) in keys {
         let kind = match wanted {
-            Wanted::Element(kind) => (*kind).into(),
+            Wanted::Element(kind) => *kind,
             Wanted::Entry(..) => KeyType::Stream,
         };
         if engine.call(*db, &[b"type", key]).await?.as_bytes() == Some(kind.name().as_bytes()) {

@@ -25,7 +25,7 @@ use twofold_redis::{
     rdb::Format,
     resp::{Output, Protocol, Reply},
     spec::{Args, Command},
-    value::Type,
+    value::KeyType,
 };
 
 use super::{
@@ -204,7 +204,7 @@ impl Engine {
     }
 
     /// Returns true as soon as a key may have this type, or false after a second at the latest.
-    pub async fn wait_for(&self, db: u8, key: &[u8], kind: Type) -> Result<bool, Stop> {
+    pub async fn wait_for(&self, db: u8, key: &[u8], kind: KeyType) -> Result<bool, Stop> {
         Ok(!self.ask(db, key, Task::Await(kind), &[]).await?.is_empty())
     }
 
@@ -212,7 +212,7 @@ impl Engine {
     pub async fn wait_until(&self, db: u8, probe: &[&[u8]]) -> Result<bool, Stop> {
         let (probe, mut commands) = (Command::internal(Args::from_slice(probe))?, Vec::new());
         put_command(probe.spec.name, &probe.args[2..], Protocol::Resp2, &mut commands);
-        Ok(!self.ask(db, probe.args[1], Task::Await(Type::List), &commands).await?.is_empty())
+        Ok(!self.ask(db, probe.args[1], Task::Await(KeyType::List), &commands).await?.is_empty())
     }
 
     async fn ask(&self, db: u8, key: &[u8], task: Task, commands: &[u8]) -> Result<Vec<u8>, Stop> {

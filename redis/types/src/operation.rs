@@ -30,7 +30,7 @@ use crate::{
     fault::Fault,
     resp::{Output, Protocol},
     spec::{Args, Command},
-    value::{Type, Value},
+    value::{KeyType, Value},
 };
 
 /// Bytes of a result beside its replies, at most.
@@ -148,7 +148,7 @@ pub enum Task {
     Fetch,
     /// Waits for a while until the key may have this type. The token is empty if it does not. With a command, it
     /// waits until that may return 1.
-    Await(Type),
+    Await(KeyType),
 }
 
 /// The body of a command operation.
@@ -244,7 +244,7 @@ impl<'a> Program<'a> {
             0 => Task::Run,
             1 => Task::Watch,
             2 => Task::Fetch,
-            _ => Task::Await(Type::of_kind(task - 3).ok_or(Malformed("command operation: unknown task"))?),
+            _ => Task::Await(KeyType::of_kind(task - 3).ok_or(Malformed("command operation: unknown task"))?),
         };
         Ok(Program {
             task,

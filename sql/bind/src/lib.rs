@@ -8,7 +8,6 @@ pub mod definitions;
 mod evaluate_tests;
 pub mod event;
 pub mod expressions;
-mod extras;
 pub mod information;
 mod lenient;
 pub mod loader;
@@ -65,10 +64,8 @@ pub use self::definitions::{constraint, index};
 pub use self::definitions::{portable_partitions, table_text};
 pub(crate) use self::expressions::local::variable_column;
 pub use self::expressions::local::variable_slot;
-pub use self::extras::Extras;
-pub use self::extras::purge_in_progress;
 pub use self::queries::delivery::needs_statement;
-pub use self::writes::{row_defaults::RowDefaults, writer_zones::WriterZones};
+pub use self::writes::{row_checks::purge_in_progress, row_defaults::RowDefaults, writer_zones::WriterZones};
 pub use self::{
     commands::{
         command::Transaction,
@@ -76,7 +73,6 @@ pub use self::{
     },
     definitions::{
         alter_constraints::ConstraintPlan,
-        alteration::Alteration,
         create_from::{Fill, HiddenCreation},
         define::{Define, PRIMARY},
         describe::with_local_defaults,
@@ -130,8 +126,7 @@ pub struct Binder<'a> {
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
-    loader: RefCell<Option<Box<crate::loader::Loader>>>,
-    extras: RefCell<Extras>,
+    row_checks: RefCell<BTreeMap<twofold_proto::ids::TableId, writes::row_checks::RowChecks>>,
     /// The tables and views of which the user may read only some columns.
     restricted: RefCell<Vec<TableName>>,
 }
@@ -167,8 +162,7 @@ impl<'a> Binder<'a> {
             written_view: RefCell::new(None),
             values: &[],
             placeholder_types: RefCell::default(),
-            loader: RefCell::default(),
-            extras: RefCell::default(),
+            row_checks: RefCell::default(),
         }
     }
 
@@ -257,16 +251,15 @@ impl<'a> Binder<'a> {
     ) -> Result<tree::Statement, SqlError> {
         let statement = Box::new(self.statement(statement)?);
         let refused = |format| Err(SqlError::not_supported(format_args!("EXPLAIN ANALYZE FORMAT={format}")));
-        match (format, analyze) {
-            (None | Some(ExplainFormat::Traditional), false) => Ok(tree::Statement::Explain(statement)),
-            (Some(ExplainFormat::Json), false) => {
-                self.extras.borrow_mut().explains_as_json = true;
-                Ok(tree::Statement::Explain(statement))
-            }
-            (None | Some(ExplainFormat::Tree), _) => Ok(tree::Statement::ExplainTree { statement, analyze }),
-            (Some(ExplainFormat::Traditional), true) => refused("TRADITIONAL"),
-            (Some(ExplainFormat::Json), true) => refused("JSON"),
-        }
+        let form = match (format, analyze) {
+            (None | Some(ExplainFormat::Traditional), false) => tree::Explanation::Table,
+            (Some(ExplainFormat::Json), false) => tree::Explanation::Json,
+            (Some(ExplainFormat::Tree), false) => tree::Explanation::Tree,
+            (None | Some(ExplainFormat::Tree), true) => tree::Explanation::Analyzed,
+            (Some(ExplainFormat::Traditional), true) => return refused("TRADITIONAL"),
+            (Some(ExplainFormat::Json), true) => return refused("JSON"),
+        };
+        Ok(tree::Statement::Explain(statement, form))
     }
 
     /// The name of a table, with the database that is used where it has none.

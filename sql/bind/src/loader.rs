@@ -34,7 +34,7 @@ use crate::{
 /// The rules by which a [`Load`] makes rows.
 ///
 /// Its expressions read [`Row::slots`]: the table's columns, then the variables of the list, then the results of `invariants`.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct Loader {
     /// `None` is the character set of the session's database.
     pub(crate) charset: Option<FileCharset>,
@@ -52,7 +52,7 @@ pub struct Loader {
 }
 
 /// A user variable that receives a field.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Variable {
     /// In lower case, without `@`.
     pub name: String,
@@ -70,7 +70,7 @@ pub(crate) enum Usage {
 }
 
 /// The right side of an assignment.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub enum Assigned {
     /// DEFAULT.
     Default,
@@ -95,7 +95,6 @@ pub struct Row {
 #[derive(Debug)]
 pub struct Loading<'l> {
     load: &'l Load,
-    loader: &'l Loader,
     charset: FileCharset,
     /// Whether that is `binary`.
     is_binary: bool,
@@ -119,19 +118,14 @@ impl Loader {
 
 impl<'l> Loading<'l> {
     /// Starts a statement at the time `now`, in a session whose database has this collation.
-    pub fn new(
-        load: &'l Load,
-        loader: &'l Loader,
-        of_database: Collation,
-        now: i64,
-        context: &Context<'_>,
-    ) -> Loading<'l> {
+    pub fn new(load: &'l Load, of_database: Collation, now: i64, context: &Context<'_>) -> Loading<'l> {
+        let loader = &load.loader;
         let (table, charset) =
             (&load.insert.table, loader.charset.unwrap_or_else(|| FileCharset::of_database(of_database)));
         let slots = vec![Datum::Null; table.columns.len() + loader.variables.len()];
         let blank = Row { slots, values: vec![None; table.columns.len()], number: 0, has_excess: false };
         let is_binary = charset.native() == Some(Charset::Binary);
-        let mut loading = Loading { load, loader, charset, is_binary, now, blank };
+        let mut loading = Loading { load, charset, is_binary, now, blank };
         for column in (0..table.columns.len()).filter(|&column| !table.columns[column].is_hidden) {
             let value = loading.default(column, context).unwrap_or_else(|_| {
                 // Unlike INSERT, LOAD DATA gives such a column its implicit value without a warning.
@@ -147,13 +141,13 @@ impl<'l> Loading<'l> {
 
     /// A reader of the file's lines.
     pub fn reader(&self, line_bytes_max: usize) -> Reader {
-        Reader::new(self.load.format.clone(), self.loader.fields.len(), line_bytes_max)
+        Reader::new(self.load.format.clone(), self.load.loader.fields.len(), line_bytes_max)
             .with_charset(self.charset)
     }
 
     /// The SET clause.
     pub fn assignments(&self) -> &'l [(usize, Assigned)] {
-        &self.loader.assignments
+        &self.load.loader.assignments
     }
 
     /// Supplies the result of the next of [`Loader::invariants`].
@@ -172,9 +166,9 @@ impl<'l> Loading<'l> {
     pub fn read(&self, line: Line, number: usize, context: &Context<'_>) -> Result<Row, SqlError> {
         let (table, mut fields) = (self.table(), line.fields.into_iter());
         let mut row = Row { number, has_excess: line.has_excess, ..self.blank.clone() };
-        for &slot in &self.loader.fields {
+        for &slot in &self.load.loader.fields {
             let Some(declared) = table.columns.get(slot) else {
-                let variable = &self.loader.variables[slot - table.columns.len()];
+                let variable = &self.load.loader.variables[slot - table.columns.len()];
                 row.slots[slot] = match (fields.next().flatten(), variable.usage) {
                     (None, _) => Datum::Null,
                     (Some(bytes), Usage::Bytes) => Datum::Binary(bytes),
@@ -240,7 +234,7 @@ impl<'l> Loading<'l> {
     /// Gives the variables of the list to the session. One that exceeds the session's limit becomes NULL.
     pub fn publish_variables(&self, slots: &[Datum], context: &Context<'_>) {
         let Some(mut assigned) = context.variables.map(|assigned| assigned.borrow_mut()) else { return };
-        for (variable, value) in self.loader.variables.iter().zip(&slots[self.table().columns.len()..]) {
+        for (variable, value) in self.load.loader.variables.iter().zip(&slots[self.table().columns.len()..]) {
             let fits = check_size(&assigned, &variable.name, value).is_ok();
             let value = if fits { value.clone() } else { Datum::Null };
             assigned.insert(variable.name.clone(), UserValue { value, collation: variable.collation });
@@ -315,7 +309,7 @@ impl<'l> Loading<'l> {
     }
 
     fn put(&self, row: &mut Row, column: usize, value: Datum) {
-        if !self.loader.assignments.is_empty() {
+        if !self.load.loader.assignments.is_empty() {
             row.slots[column].assign(&value);
         }
         row.values[column] = Some(value);
@@ -327,7 +321,7 @@ impl<'l> Loading<'l> {
             Some(now) => now,
             None if self.takes_null(column) => Datum::Null,
             None => {
-                if !self.loader.assignments.is_empty() {
+                if !self.load.loader.assignments.is_empty() {
                     context.warn(codes::NULL_VALUE, self.null_error(column).text)?;
                 }
                 let text = format!(

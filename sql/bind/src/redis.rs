@@ -11,7 +11,7 @@ use twofold_proto::{
     message::WhenLocked,
     operation::LockMode,
 };
-use twofold_redis::{layout::KEY_BYTES_MAX, value::Type};
+use twofold_redis::{layout::KEY_BYTES_MAX, value::KeyType};
 use twofold_sql_accounts::{
     account::{LOCALHOST, ROOT},
     name::quoted,
@@ -49,7 +49,7 @@ pub struct Relation {
     /// Its name in the database `redis`.
     pub name: &'static str,
     /// The type of the keys that it shows; `None` for all.
-    pub kind: Option<Type>,
+    pub kind: Option<KeyType>,
     /// The columns after `db` and `key`.
     pub fields: &'static [(&'static str, Field)],
 }
@@ -65,13 +65,17 @@ const RELATIONS: &[Relation] = &[
         kind: None,
         fields: &[("type", Field::Type), ("length", Field::Length), EXPIRY],
     },
-    Relation { name: "strings", kind: Some(Type::String), fields: &[VALUE, EXPIRY] },
-    Relation { name: "hashes", kind: Some(Type::Hash), fields: &[("field", Field::Member), VALUE, EXPIRY] },
-    Relation { name: "lists", kind: Some(Type::List), fields: &[POSITION, VALUE, EXPIRY] },
-    Relation { name: "sets", kind: Some(Type::Set), fields: &[MEMBER, EXPIRY] },
+    Relation { name: "strings", kind: Some(KeyType::String), fields: &[VALUE, EXPIRY] },
+    Relation {
+        name: "hashes",
+        kind: Some(KeyType::Hash),
+        fields: &[("field", Field::Member), VALUE, EXPIRY],
+    },
+    Relation { name: "lists", kind: Some(KeyType::List), fields: &[POSITION, VALUE, EXPIRY] },
+    Relation { name: "sets", kind: Some(KeyType::Set), fields: &[MEMBER, EXPIRY] },
     Relation {
         name: "sorted_sets",
-        kind: Some(Type::SortedSet),
+        kind: Some(KeyType::SortedSet),
         fields: &[POSITION, MEMBER, ("score", Field::Score), EXPIRY],
     },
 ];
@@ -87,7 +91,7 @@ impl Relation {
 
     /// Whether it has a row for each element of a collection, rather than for each key.
     pub fn has_elements(&self) -> bool {
-        !matches!(self.kind, None | Some(Type::String))
+        !matches!(self.kind, None | Some(KeyType::String))
     }
 
     /// The names and types of its columns.

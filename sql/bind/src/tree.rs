@@ -56,7 +56,7 @@ pub enum Statement {
     /// Tells about the server.
     Show(Box<Show>),
     /// Tells how the statement would be carried out.
-    Explain(Box<Statement>),
+    Explain(Box<Statement>, Explanation),
     /// Is about users.
     Account(Box<twofold_sql_accounts::account::AccountCommand>),
     /// Ends a connection, or its statement alone.
@@ -68,13 +68,6 @@ pub enum Statement {
     },
     /// Changes or removes rows of joined tables.
     Modify(Box<Modify>),
-    /// EXPLAIN FORMAT=TREE, or EXPLAIN ANALYZE.
-    ExplainTree {
-        /// The statement.
-        statement: Box<Statement>,
-        /// Whether it is executed and measured.
-        analyze: bool,
-    },
     /// ANALYZE TABLE. A table that does not exist has no schema.
     Analyze(Vec<(TableName, Option<Arc<Schema>>)>),
     /// Adds the rows of a client's file.
@@ -87,12 +80,30 @@ pub enum Statement {
     Diagnostics(Box<Diagnostics>),
 }
 
+/// The output of EXPLAIN.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Explanation {
+    /// A row for each table.
+    Table,
+    /// FORMAT=JSON.
+    Json,
+    /// FORMAT=TREE.
+    Tree,
+    /// The tree with measurements, for which the statement is executed.
+    Analyzed,
+}
+
 impl Statement {
+    /// Whether it is a query that only evaluates expressions; see [`Delivery::Assign`].
+    pub fn is_evaluation(&self) -> bool {
+        matches!(self, Statement::Select(select) if matches!(select.delivery, Delivery::Assign { is_evaluation: true, .. }))
+    }
+
     /// Its assignments, if it is SET or SELECT … INTO.
     pub fn settings(&self) -> &[Setting] {
         match self {
             Statement::Set(settings) => settings,
-            Statement::Select(select) if let Delivery::Assign(settings) = &select.delivery => settings,
+            Statement::Select(select) if let Delivery::Assign { settings, .. } = &select.delivery => settings,
             _ => &[],
         }
     }
@@ -106,15 +117,12 @@ impl Statement {
     /// Whether it returns a result set. A CALL only passes on those of its statements.
     pub fn returns_rows(&self) -> bool {
         match self {
-            Statement::Select(select) => !matches!(select.delivery, Delivery::Assign(_)),
+            Statement::Select(select) => !matches!(select.delivery, Delivery::Assign { .. }),
             Statement::Define(define) => matches!(**define, Define::Optimize(_)),
             Statement::Account(account) => {
                 matches!(account.statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_))
             }
-            Statement::Show(_)
-            | Statement::Explain(_)
-            | Statement::ExplainTree { .. }
-            | Statement::Analyze(_) => true,
+            Statement::Show(_) | Statement::Explain(..) | Statement::Analyze(_) => true,
             _ => false,
         }
     }

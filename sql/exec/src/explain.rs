@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType, value::Datum};
-use twofold_sql_bind::tree::{NewRows, Statement};
+use twofold_sql_bind::tree::{Explanation, NewRows, Statement};
 use twofold_sql_plan::{
     band_join::Band,
     operators::{ColumnId, JoinKind, JoinMethod, Node, Plan, Scan},
@@ -90,7 +90,7 @@ pub(super) async fn explain<'e>(
         partitions: env.backend.cluster().partitions,
         parameters: env.context.parameters,
     };
-    let (columns, rows) = if let Statement::ExplainTree { .. } = request {
+    let (columns, rows) = if let Statement::Explain(_, Explanation::Tree | Explanation::Analyzed) = request {
         let mut text = action.map(|(kind, how, _)| format!("-> {kind}: {how}\n")).unwrap_or_default();
         explainer.tree(&query.root, usize::from(action.is_some()), &mut text);
         for subquery in &query.subqueries {
@@ -118,7 +118,7 @@ pub(super) async fn explain<'e>(
         for subquery in &query.subqueries {
             table.add_block(&subquery.plan, "SUBQUERY");
         }
-        match env.extras.explains_as_json {
+        match matches!(request, Statement::Explain(_, Explanation::Json)) {
             true => (
                 vec![ResultColumn::computed("EXPLAIN", SqlType::Text(u32::MAX))],
                 vec![vec![super::explain_json::document(&table.rows)]],

@@ -175,7 +175,6 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
         is_interactive: false,
         reads_latest: true,
         snapshot: None,
-        extras: Default::default(),
     };
     let mut spool = Spool::new(&inner);
     let rows = open(plan, &mut inner, Demand { keys: sets.to_vec(), ..Demand::default() }).await?;

@@ -329,7 +329,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             (values[column], key_is_generated) = (Some(Value::UInt(self.next_row_id().await?)), true);
         }
         let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
-        if self.env.extras.row_checks.is_some()
+        if table.row_checks.is_some()
             && let Some(error) =
                 Box::pin(self.env.check_violation(table, &rows::datums(table, &values))).await?
         {
@@ -563,7 +563,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             return Ok(None);
         }
         if insert.conflict == Conflict::Replace
-            && (table.schema.constraints().is_referenced() || self.env.extras.replaceable.is_some())
+            && (table.schema.constraints().is_referenced() || insert.replaceable.is_some())
         {
             return Ok(None);
         }
@@ -614,10 +614,9 @@ impl<'i, 'c> Inserter<'i, 'c> {
 
     /// Whether an upsert has clauses that a data node cannot apply.
     fn reads_conflicts(&self) -> bool {
-        let extras = &self.env.extras;
         matches!(self.insert.conflict, Conflict::Update(_))
             && (self.insert.ignores_updates
-                || extras.row_checks.is_some()
+                || self.insert.table.row_checks.is_some()
                 || !self.query.upsert_inputs.is_empty())
     }
 
@@ -680,7 +679,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         };
         let is_plain = !(table.triggers.watch(TriggerEvent::Update)
             || self.insert.ignores_updates
-            || self.env.extras.row_checks.is_some()
+            || table.row_checks.is_some()
             || self.env.must_wait_for(assignments.iter().flat_map(|(_, value)| value)));
         let values = if is_plain {
             changed(table, assignments, &row, Some(&new), self.now, number, &self.env.context)?

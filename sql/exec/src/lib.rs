@@ -183,7 +183,6 @@ struct Env<'e> {
     short_range: short_range::Shortcut<'e>,
     /// Set while a query with one scan may take shortcuts.
     known_index: Option<&'e KnownIndex>,
-    extras: twofold_sql_bind::Extras,
 }
 
 impl Env<'_> {

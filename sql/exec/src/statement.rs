@@ -19,6 +19,7 @@ use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
     expressions::variable_copies::VariableCopies,
+    tree::Explanation,
     tree::{BoundTable, Statement},
 };
 use twofold_sql_plan::{exact_range::KnownIndex, operators::Subquery, optimize::Facts, statement::Query};
@@ -58,10 +59,14 @@ pub struct Compiled {
     key_read: OnceCell<Option<Box<KeyRead>>>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
-    /// The rules of a LOAD DATA.
-    pub loader: Option<Box<twofold_sql_bind::loader::Loader>>,
-    /// Its further clauses.
-    pub extras: twofold_sql_bind::Extras,
+    /// The hint MAX_EXECUTION_TIME.
+    pub time_limit: Option<std::time::Duration>,
+    /// Whether it has SET_VAR hints.
+    pub has_variable_hints: bool,
+    /// Whether its subqueries read as with FOR SHARE.
+    pub shares_sources: bool,
+    /// Set if its copies of user variables are large enough to be charged.
+    pub variable_copies: Option<Rc<VariableCopies>>,
     /// The charge for a long statement, which no cache keeps.
     pub memory: RefCell<Option<twofold_expr::budget::Kept>>,
     origin: Option<Origin>,
@@ -105,7 +110,7 @@ impl Compiled {
         let is_plain = || {
             matches!(self.statement, Statement::Select(_))
                 && self.program_tables.is_none()
-                && self.extras.variable_copies.is_none()
+                && self.variable_copies.is_none()
         };
         self.key_read
             .get_or_init(|| KeyRead::of(query, columns).filter(|_| is_plain()).map(Box::new))
@@ -129,8 +134,10 @@ impl From<Statement> for Compiled {
             columns: OnceCell::new(),
             key_read: OnceCell::new(),
             program_tables: None,
-            loader: None,
-            extras: Default::default(),
+            time_limit: None,
+            has_variable_hints: false,
+            shares_sources: false,
+            variable_copies: None,
             memory: RefCell::default(),
             origin: None,
             backoff: Backoff::default(),
@@ -177,8 +184,7 @@ pub async fn execute(
 ) -> Result<Option<Done>, Halt> {
     let (statement, is_dry) = match &compiled.statement {
         Statement::Analyze(tables) => return Box::pin(analyze(tables, backend, writer)).await.map(|()| None),
-        Statement::Explain(statement) => (&**statement, Some(true)),
-        Statement::ExplainTree { statement, analyze } => (&**statement, Some(!analyze)),
+        Statement::Explain(statement, form) => (&**statement, Some(*form != Explanation::Analyzed)),
         statement => (statement, None),
     };
     context.strict.set(!matches!(statement, Statement::Select(_)) && is_dry.is_none());
@@ -199,7 +205,7 @@ pub async fn execute(
     // The second attempt joins the IN subqueries, if the values of one do not fit in memory.
     let (mut joins_sets, mut is_optimistic) = (false, is_dry != Some(true));
     loop {
-        let variables = compiled.extras.variable_copies.as_deref();
+        let variables = compiled.variable_copies.as_deref();
         let mut copies = variables.map(VariableCopies::before_planning).transpose()?;
         let query = match compiled.query.get().filter(|_| !joins_sets) {
             Some(query) => query.clone(),
@@ -235,7 +241,6 @@ pub async fn execute(
             range_write: None,
             short_range: Shortcut::None,
             known_index: None,
-            extras: compiled.extras.clone(),
         };
         let mut memory = env.context.keep();
         let count = if is_dry.is_some() { query.subqueries.len() } else { query.upsert_subqueries };
@@ -313,12 +318,12 @@ async fn plan(
     backend: &mut dyn Backend,
 ) -> Result<Rc<Query>, SqlError> {
     // EXPLAIN shows the newest statistics.
-    let is_explained = matches!(compiled.statement, Statement::Explain(_) | Statement::ExplainTree { .. });
+    let is_explained = matches!(compiled.statement, Statement::Explain(..));
     let is_reusable = !joins_sets && !is_explained;
     if is_reusable && let Some(query) = compiled.latest.borrow().reuse(context.parameters, backend) {
         return Ok(query);
     }
-    let lock = if compiled.extras.shares_sources { LockMode::Shared } else { LockMode::None };
+    let lock = if compiled.shares_sources { LockMode::Shared } else { LockMode::None };
     let lower = |joins_sets| {
         Query::locking(
             statement,

@@ -93,7 +93,7 @@ fn is_computed(insert: &Insert, given: &[Option<Datum>], column: usize) -> bool 
 impl Env<'_> {
     /// Whether triggers, a view's check option or logical partitions read the rows that the statement writes.
     pub(super) fn needs_whole_rows(&self, table: &BoundTable) -> bool {
-        !table.triggers.is_empty() || self.extras.row_checks.is_some()
+        !table.triggers.is_empty() || table.row_checks.is_some()
     }
 
     /// The error if a row does not satisfy the check option of the view that it is written through, or has no partition.
@@ -102,8 +102,8 @@ impl Env<'_> {
         table: &BoundTable,
         row: &[Datum],
     ) -> Result<Option<SqlError>, SqlError> {
-        let Some(check) = self.extras.row_checks.clone() else { return Ok(None) };
-        self.with_calls(|context| check.violation(table.schema.id, row, context)).await
+        let Some(check) = &table.row_checks else { return Ok(None) };
+        self.with_calls(|context| check.violation(row, context)).await
     }
 
     /// Fires the triggers for one row, given as it is stored. Returns NEW as they have left it, in local time.

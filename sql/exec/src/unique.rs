@@ -456,11 +456,11 @@ impl Env<'_> {
             }
         }
         if insert.conflict == Conflict::Replace
-            && let Some(condition) = self.extras.replaceable.clone()
+            && let Some(condition) = &insert.replaceable
         {
             let own = there.as_ref().filter(|_| !key_is_generated).map(|_| &key);
             for old in own.into_iter().chain(others.iter().map(|(other, ..)| other)) {
-                Box::pin(self.check_replaceable(table, old, &condition)).await?;
+                Box::pin(self.check_replaceable(table, old, condition)).await?;
             }
         }
         let kind = if there.is_some() { OperationKind::Write } else { OperationKind::Insert };

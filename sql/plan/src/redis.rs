@@ -5,7 +5,7 @@ use twofold_expr::{
     expression::{Binary, tree::Expr},
     value::Datum,
 };
-use twofold_redis::value::{KeyType, Type};
+use twofold_redis::value::KeyType;
 use twofold_sql_bind::{
     IndexHints,
     redis::{Database, Decoding, Field, RedisSource},
@@ -76,8 +76,8 @@ impl Lowering<'_> {
 }
 
 /// The condition that the `kind` column stands for a type.
-fn has_type(column: &Expr, kind: Type) -> Expr {
-    let codes = (0..=u8::MAX).filter(|code| KeyType::of_kind(*code) == Some(kind.into()));
+fn has_type(column: &Expr, kind: KeyType) -> Expr {
+    let codes = (0..=u8::MAX).filter(|code| KeyType::of_kind(*code) == Some(kind));
     let mut tests: Vec<_> =
         codes.map(|code| Expr::binary(Binary::Equal, column.clone(), integer(code.into()))).collect();
     if tests.len() == 1 { tests.remove(0) } else { Expr::any(tests) }

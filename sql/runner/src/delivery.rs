@@ -43,7 +43,7 @@ impl Runner {
                 output.rows = page.found.min(end).saturating_sub(offset);
                 Ok(outcome)
             }
-            Delivery::Assign(settings) => {
+            Delivery::Assign { settings, is_evaluation } => {
                 let mut first = FirstRow::default();
                 let mut counted = Output::new(&mut first);
                 self.run_query(statement, Some(2), context, &mut counted).await?;
@@ -52,7 +52,7 @@ impl Runner {
                 let is_local = |setting| matches!(setting, &Setting::Local(..));
                 match first.0 {
                     // The program evaluates these, because each can read the variables before it.
-                    Some(row) if !statement.extras.is_evaluation && settings.iter().all(is_local) => {
+                    Some(row) if !is_evaluation && settings.iter().all(is_local) => {
                         self.programs.selected = Some(row)
                     }
                     Some(row) => self.set_all(settings, &row, context).await?,
@@ -63,7 +63,7 @@ impl Runner {
                         SqlError::new(codes::TOO_MANY_ROWS, "Result consisted of more than one row").into()
                     );
                 }
-                let affected = if statement.extras.is_evaluation { 0 } else { found };
+                let affected = if *is_evaluation { 0 } else { found };
                 Ok(Outcome::Done(Done { affected, ..Done::default() }))
             }
         }

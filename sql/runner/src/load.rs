@@ -8,8 +8,7 @@ use twofold_expr::{
 };
 use twofold_proto::error::{Error, ErrorCode};
 use twofold_sql_bind::{
-    Extras,
-    loader::{Assigned, Loader, Loading, Row},
+    loader::{Assigned, Loading, Row},
     tree::{Conflict, Load},
 };
 use twofold_sql_exec::{backend::Backend, statement::Compiled};
@@ -48,12 +47,9 @@ impl Runner {
     pub(super) async fn load(
         &mut self,
         load: &Load,
-        statement: &Compiled,
         context: &Context<'_>,
         writer: &mut dyn Writer,
     ) -> Result<Outcome, Stop> {
-        let loader =
-            statement.loader.as_deref().ok_or_else(|| SqlError::not_supported("LOAD DATA in this place"))?;
         self.check_table_locks(&load.batch(Vec::new()))?;
         self.touch(true)?;
         if !writer.request_file(&load.file) {
@@ -62,7 +58,7 @@ impl Runner {
         }
         writer.send().await?;
         let (entered, mut progress) = (self.enter_statement(), Progress::default());
-        let result = self.load_lines(load, loader, &statement.extras, &mut progress, context, writer).await;
+        let result = self.load_lines(load, &mut progress, context, writer).await;
         let result = self.leave(entered, result).await;
         // The client reads no reply before it has sent everything.
         while !progress.is_received && !matches!(result, Err(Stop::Gone(_))) {
@@ -84,12 +80,11 @@ impl Runner {
     async fn load_lines(
         &mut self,
         load: &Load,
-        loader: &Loader,
-        extras: &Extras,
         progress: &mut Progress,
         context: &Context<'_>,
         writer: &mut dyn Writer,
     ) -> Result<(), Stop> {
+        let loader = &load.loader;
         // LOCAL implies IGNORE, unless the statement has REPLACE.
         context.strict.set(true);
         context
@@ -97,7 +92,7 @@ impl Runner {
             .set(load.insert.conflict == Conflict::Ignore || !context.sql_mode.has(SqlMode::STRICT));
         let of_line = context.within(Vec::new())?;
         let mut loading =
-            Loading::new(load, loader, self.session.database_collation, self.statement_time(), &of_line);
+            Loading::new(load, self.session.database_collation, self.statement_time(), &of_line);
         let (mut reader, mut last, mut memory) = (loading.reader(LINE_BYTES_MAX), None, context.keep());
         let is_observed = self.runs_programs() && loader.is_observable();
         let shares_variables = is_observed || loader.assigns_variables();
@@ -128,7 +123,7 @@ impl Runner {
                 if warnings.count > 0 && context.warnings.borrow().kept.len() < WARNINGS_MAX
                     || matches!(&row, Err(Stop::Failed(error)) if error.failure.is_none())
                 {
-                    self.insert_pending(load, extras, progress, context).await?;
+                    self.insert_pending(load, progress, context).await?;
                 }
                 context.warnings.borrow_mut().append(warnings);
                 let (row, values) = row?;
@@ -137,14 +132,14 @@ impl Runner {
                     size_of::<Expr>() * values.iter().flatten().map(Expr::size).sum::<usize>().max(1);
                 progress.pending.push(values);
                 if is_observed || progress.pending_bytes >= BATCH_BYTES {
-                    self.insert_pending(load, extras, progress, context).await?;
+                    self.insert_pending(load, progress, context).await?;
                 }
             }
         }
         if let Some(row) = last.filter(|_| !shares_variables) {
             loading.publish_variables(&row.slots, context);
         }
-        self.insert_pending(load, extras, progress, context).await
+        self.insert_pending(load, progress, context).await
     }
 
     /// Reads the fields of a line, and applies the SET clause.
@@ -216,7 +211,6 @@ impl Runner {
     async fn insert_pending(
         &mut self,
         load: &Load,
-        extras: &Extras,
         progress: &mut Progress,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
@@ -229,9 +223,7 @@ impl Runner {
         (inner.sql_mode, inner.loaded_rows) =
             (inner.sql_mode.without(SqlMode::NO_ZERO_DATE), Some(progress.records));
         (progress.records, progress.pending_bytes) = (progress.records + rows.len(), 0);
-        let mut statement = Compiled::from(load.batch(rows));
-        // They have the conditions of a view and of logical partitions.
-        statement.extras = extras.clone();
+        let statement = Compiled::from(load.batch(rows));
         let outcome =
             self.run_query(&statement, None, &inner, &mut Output::new(&mut Collected::default())).await;
         context.warnings.borrow_mut().append(inner.warnings.take());

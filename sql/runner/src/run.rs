@@ -293,7 +293,7 @@ impl Runner {
         let (insert_id, lock_calls) = (Cell::new(None), user_lock::Calls::default());
         let variables = variable::Assigned::default();
         let generators = Generators::new(&*host);
-        let memory = match &statement.extras.variable_copies {
+        let memory = match &statement.variable_copies {
             Some(copies) => copies.statement_memory(),
             None => Kept::with_limit(self.share.clone(), self.session.query_memory()),
         };
@@ -412,10 +412,7 @@ impl Runner {
             | Statement::Update(_)
             | Statement::Delete(_)
             | Statement::Modify(_)
-            | Statement::Explain(_)
-            | Statement::ExplainTree { .. } => {
-                self.run_query(statement, self.select_limit(), context, output).await
-            }
+            | Statement::Explain(..) => self.run_query(statement, self.select_limit(), context, output).await,
             Statement::Transaction(transaction) => {
                 self.control(transaction, context).await?;
                 self.session.is_released |= transaction.releases();
@@ -466,7 +463,7 @@ impl Runner {
                 self.touch(true)?;
                 let entered = self.enter_statement();
                 let loaded = match Box::pin(self.hold_tables(statement)).await {
-                    Ok(()) => Box::pin(self.load(load, statement, context, &mut *output.writer)).await,
+                    Ok(()) => Box::pin(self.load(load, context, &mut *output.writer)).await,
                     Err(error) => Err(error.into()),
                 };
                 self.leave(entered, loaded).await

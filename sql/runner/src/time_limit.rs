@@ -30,7 +30,7 @@ impl Runner {
     /// How long a statement may run, if that is limited.
     pub(super) fn time_allowed(&self, statement: &Compiled) -> Option<Duration> {
         match **statement {
-            Statement::Select(_) => statement.extras.time_limit.or_else(|| self.session.max_execution_time()),
+            Statement::Select(_) => statement.time_limit.or_else(|| self.session.max_execution_time()),
             _ => None,
         }
     }

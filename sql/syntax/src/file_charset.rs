@@ -7,10 +7,10 @@ use twofold_expr::{charset::Charset, collation, error::SqlError};
 use twofold_proto::row::collation::Collation;
 
 /// The character set of a file.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub struct FileCharset(Kind);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
     Native(Charset),
     Legacy(&'static Legacy),
@@ -24,6 +24,12 @@ struct Legacy {
     layout: Layout,
     /// The first that covers a code applies.
     patches: &'static [Patch],
+}
+
+impl PartialEq for Legacy {
+    fn eq(&self, other: &Legacy) -> bool {
+        self.name == other.name
+    }
 }
 
 /// How bytes form characters. A byte below 0x80 at the start of a character is always ASCII.

@@ -111,9 +111,15 @@ fn copy(payload: &Payload<'_>) -> Option<(Vec<String>, Vec<u8>)> {
     let mut has_only_items = true;
     let unsupported = payload.read_pieces(DECODED_BYTES_MAX, |piece: Piece<'_>| {
         match piece {
-            Piece::Item(item) if has_only_items => {
-                items.push(format!("{item:?}"));
-                writer.push(item);
+            Piece::String(_)
+            | Piece::Element(_)
+            | Piece::Member(_)
+            | Piece::Scored(..)
+            | Piece::Field(..)
+                if has_only_items =>
+            {
+                items.push(format!("{piece:?}"));
+                writer.push(piece);
             }
             _ => has_only_items = false,
         }

@@ -17,7 +17,7 @@ use twofold_redis::{
     fault::Fault,
     layout::INTERNAL,
     request::{Parser, Request},
-    value::Type,
+    value::KeyType,
 };
 use twofold_redis_engine::{Engine, Stop};
 
@@ -158,7 +158,7 @@ impl Registration<'_> {
     /// Returns when a renewal is due and no subscriber is left.
     async fn serve(&mut self, broker: &Broker, changes: &mut Vec<Pending>) -> Result<(), Stop> {
         let (engine, node) = (self.engine, self.node);
-        let poll_inbox = || engine.wait_for(INTERNAL, &node.inbox, Type::List);
+        let poll_inbox = || engine.wait_for(INTERNAL, &node.inbox, KeyType::List);
         let mut poll = Box::pin(poll_inbox());
         loop {
             if !changes.is_empty() {

@@ -7,7 +7,7 @@ use std::{
 
 use twofold_proto::error::counted;
 use twofold_redis::{
-    rdb::{Item, Key, PayloadWriter, Piece, Record, Snapshot, WholeGroup},
+    rdb::{Key, PayloadWriter, Piece, Record, Snapshot, WholeGroup},
     value::groups,
 };
 
@@ -108,7 +108,7 @@ impl Loader<'_> {
     fn add(&mut self, piece: Piece<'_>) -> Result<()> {
         let (piece, key) = (expiry::defer_piece(piece, &mut self.target.state.expiries), &self.key.name[..]);
         let (name, args) = match (piece, &mut self.payload) {
-            (Piece::Item(Item::String(string)), _) => {
+            (Piece::String(string), _) => {
                 let mut command = words(&[b"SET", &self.key.name, string]);
                 command.extend(
                     self.key.expiry.into_iter().flat_map(|time| ["PXAT".into(), expiry::defer(time)]),
@@ -116,13 +116,13 @@ impl Loader<'_> {
                 return self.target.push(vec![(self.key.database, command)]);
             }
             (_, Some(payload)) => {
-                payload.push_piece(piece);
+                payload.push(piece);
                 return if payload.size() >= RESTORE_BYTES { self.send() } else { Ok(()) };
             }
-            (Piece::Item(Item::Element(element)), _) => ("RPUSH", words(&[element])),
-            (Piece::Item(Item::Member(member)), _) => ("SADD", words(&[member])),
-            (Piece::Item(Item::Scored(member, score)), _) => ("ZADD", vec![score_text(score), member.into()]),
-            (Piece::Item(Item::Field(field, value)), _) => ("HSET", words(&[field, value])),
+            (Piece::Element(element), _) => ("RPUSH", words(&[element])),
+            (Piece::Member(member), _) => ("SADD", words(&[member])),
+            (Piece::Scored(member, score), _) => ("ZADD", vec![score_text(score), member.into()]),
+            (Piece::Field(field, value), _) => ("HSET", words(&[field, value])),
             (Piece::ExpiringField(field, value, time), _) => {
                 return self.push([words(&[
                     b"HSETEX",

@@ -4,14 +4,14 @@
 
 use twofold_redis::{
     layout::DATABASES,
-    rdb::{Item, Payload, PayloadWriter, Piece},
+    rdb::{Payload, PayloadWriter, Piece},
     spec::{Class, Command},
     value::{field_expiry::TIME_MAX, stream::Id},
 };
 
 use super::{
     Words, expiry,
-    skipped::{Skipped, item_problem, key_problem, lacks, piece_problem},
+    skipped::{Skipped, key_problem, lacks, piece_problem},
     state::{CUTOVER_KEY, Expiries, SKIPPED_KEY},
     target::Commands,
     words,
@@ -211,7 +211,7 @@ impl Rewriter<'_> {
                 }
             }
         }
-        self.replace(key, command, item_problem(Item::String(value)))
+        self.replace(key, command, piece_problem(Piece::String(value)))
     }
 
     /// HSETEX or HGETEX, whose options can precede or follow the fields.
@@ -276,7 +276,7 @@ impl Rewriter<'_> {
         let (mut problem, mut rewritten) = (None, PayloadWriter::default());
         let outcome = payload.read_pieces(usize::MAX, |piece| {
             problem = problem.take().or_else(|| piece_problem(piece));
-            rewritten.push_piece(expiry::defer_piece(piece, self.expiries));
+            rewritten.push(expiry::defer_piece(piece, self.expiries));
             Ok::<_, Stop>(())
         });
         // Only the expiry times of fields can differ.
@@ -332,13 +332,13 @@ impl Rewriter<'_> {
 fn argument_problem(args: &[&[u8]]) -> Option<String> {
     match args {
         [b"LPUSH" | b"RPUSH" | b"LPUSHX" | b"RPUSHX" | b"LSET" | b"LINSERT", _, rest @ ..] => {
-            rest.iter().find_map(|element| item_problem(Item::Element(element)))
+            rest.iter().find_map(|element| piece_problem(Piece::Element(element)))
         }
         [b"SADD" | b"ZADD" | b"ZINCRBY", _, rest @ ..] => {
-            rest.iter().find_map(|member| item_problem(Item::Member(member)))
+            rest.iter().find_map(|member| piece_problem(Piece::Member(member)))
         }
         [b"HSET" | b"HMSET" | b"HSETNX" | b"HINCRBY", _, rest @ ..] => {
-            rest.as_chunks().0.iter().find_map(|[field, value]| item_problem(Item::Field(field, value)))
+            rest.as_chunks().0.iter().find_map(|[field, value]| piece_problem(Piece::Field(field, value)))
         }
         _ => None,
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{error::counted, placement::KeyHash};
 use twofold_redis::{
     layout::{DATABASES, check_key},
-    rdb::{Item, Piece},
+    rdb::Piece,
 };
 
 use super::{
@@ -43,10 +43,6 @@ pub fn key_problem(db: u64, key: &[u8]) -> Result<Option<String>> {
         return Ok(Some(format!("Twofold has only databases 0 to {}", DATABASES - 1)));
     }
     Ok(check_key(key).err().map(|fault| Stop::from(fault).to_string()))
-}
-
-pub fn item_problem(item: Item<'_>) -> Option<String> {
-    piece_problem(Piece::Item(item))
 }
 
 pub fn piece_problem(piece: Piece<'_>) -> Option<String> {

@@ -11,7 +11,7 @@ use twofold_proto::{
 use twofold_redis::{
     layout,
     operation::{Outcome, Program},
-    value::{KeyType, Type},
+    value::KeyType,
 };
 use twofold_storage::{arena::StoredRow, lock::LockKey, store::Place};
 
@@ -119,7 +119,7 @@ impl Worker {
         &mut self,
         program: &Program<'_>,
         key: &LockKey<'_>,
-        kind: Type,
+        kind: KeyType,
         waiter: (LinkId, u32),
         result: &mut Vec<u8>,
     ) -> Result<(), Error> {
@@ -128,7 +128,7 @@ impl Worker {
             let found = live_head(&self.cx, program, key).and_then(|row| {
                 KeyType::of_kind(layout::parse_head_body(self.cx.store.or_fetched(row).body()).ok()?.0)
             });
-            found == Some(kind.into())
+            found == Some(kind)
         } else {
             self.evaluate_commands(program, key, None, None, result)?;
             // The request runs again once its rows have been fetched.

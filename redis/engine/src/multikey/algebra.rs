@@ -9,7 +9,7 @@ use twofold_redis::{
     number,
     resp::Output,
     spec::{Args, Command},
-    value::Type,
+    value::KeyType,
 };
 
 use super::{
@@ -73,7 +73,7 @@ pub(super) async fn sets(
     let operands = Operand::open(tx, db, keys, false).await?;
     let result = combine(tx, operator, operands, Aggregate::Sum).await?;
     if let Some(target) = target {
-        return store(tx, (db, target), command.spec.name, Type::Set, result, out).await;
+        return store(tx, (db, target), command.spec.name, KeyType::Set, result, out).await;
     }
     out.set(result.len() as u64);
     result.iter().for_each(|(member, _)| out.bulk(member));
@@ -109,7 +109,7 @@ pub(super) async fn sorted_sets(
     // Adding zero makes -0 equal to 0.
     result.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
     if let Some(target) = target {
-        return store(tx, (db, target), command.spec.name, Type::SortedSet, result, out).await;
+        return store(tx, (db, target), command.spec.name, KeyType::SortedSet, result, out).await;
     }
     out.array(result.len() as u64 * if with_scores && !out.is_resp3() { 2 } else { 1 });
     for (member, score) in result {
@@ -298,7 +298,7 @@ pub(super) async fn zrangestore(
             entry.1 = score.unwrap_or_default();
         }
     }
-    store(tx, (db, args[1]), "zrangestore", Type::SortedSet, result, out).await
+    store(tx, (db, args[1]), "zrangestore", KeyType::SortedSet, result, out).await
 }
 
 /// GEOSEARCHSTORE, and GEORADIUS or GEORADIUSBYMEMBER with a destination.
@@ -315,20 +315,20 @@ pub(super) async fn geo_store(
         _ => (b"_georadiusbymember", command.keys()[1], &args[1..]),
     };
     let result = entries(tx.call(db, &[&[internal], search].concat()).await?)?;
-    store(tx, (db, target), name, Type::SortedSet, result, out).await
+    store(tx, (db, target), name, KeyType::SortedSet, result, out).await
 }
 
 async fn store(
     tx: &mut Transaction<'_>,
     (db, key): (u8, &[u8]),
     command: &str,
-    kind: Type,
+    kind: KeyType,
     result: Vec<Entry>,
     out: &mut Output,
 ) -> Result<(), Stop> {
     let (mut value, len) = (tx.new_value(), result.len());
     for (step, (member, score)) in result.into_iter().enumerate() {
-        if kind == Type::Set {
+        if kind == KeyType::Set {
             value.set()?.insert(&member, b"")?;
         } else {
             value.sorted_set()?.insert(&member, score)?;

@@ -6,7 +6,7 @@ use twofold_redis::{
     number,
     resp::{Output, Reply},
     spec::{Args, Command},
-    value::Type,
+    value::KeyType,
 };
 
 use super::support::{at_least, checked, count, is, on_each, optional, together};
@@ -21,7 +21,7 @@ pub struct Blocking<'a> {
     /// The keys, any of which can serve it.
     pub keys: Args<'a>,
     /// The type that the key must have.
-    pub kind: Type,
+    pub kind: KeyType,
     /// `None` waits indefinitely.
     pub timeout: Option<Duration>,
 }
@@ -42,8 +42,8 @@ enum End {
 }
 
 impl End {
-    fn parse(word: &[u8], kind: Type) -> Result<End, Fault> {
-        let [first, last] = if kind == Type::List { ["left", "right"] } else { ["min", "max"] };
+    fn parse(word: &[u8], kind: KeyType) -> Result<End, Fault> {
+        let [first, last] = if kind == KeyType::List { ["left", "right"] } else { ["min", "max"] };
         match word {
             _ if is(word, first) => Ok(End::First),
             _ if is(word, last) => Ok(End::Last),
@@ -79,7 +79,7 @@ impl<'a> Pop<'a> {
             None => (name, None),
         };
         let args = split.map_or(args, |(_, rest)| rest);
-        let kind = if name.starts_with('z') { Type::SortedSet } else { Type::List };
+        let kind = if name.starts_with('z') { KeyType::SortedSet } else { KeyType::List };
         let (keys, end, action) = match (name, args) {
             ("lpop" | "zpopmin", _) => (args, End::First, Action::One),
             ("rpop" | "zpopmax", _) => (args, End::Last, Action::One),
@@ -135,7 +135,8 @@ pub(super) async fn run(
         Action::Several(count) => Some(count),
         Action::One => None,
     };
-    let name = if kind == Type::List { end.choose("lpop", "rpop") } else { end.choose("zpopmin", "zpopmax") };
+    let name =
+        if kind == KeyType::List { end.choose("lpop", "rpop") } else { end.choose("zpopmin", "zpopmax") };
     let Some(key) = candidate(tx, db, &keys).await? else {
         out.null_array();
         return Ok(());

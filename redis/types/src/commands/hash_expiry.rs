@@ -8,7 +8,7 @@ use crate::{
     event::Event,
     fault::{Fault, Result},
     number,
-    rdb::Item,
+    rdb::Piece,
     resp::Output,
     spec::{MAX_EXCERPT, excerpt},
     value::{Dictionary, Value, field_expiry::TIME_MAX},
@@ -276,7 +276,7 @@ pub(crate) fn hsetex(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) ->
         })?;
     let (mut hash, pairs, mut event) = (value.hash()?, words.as_chunks().0, None);
     for [field, content] in pairs {
-        Item::Field(field, content).check_size()?;
+        Piece::Field(field, content).check_size()?;
         if must_exist.is_some() && must_exist != Some(hash.get(field)?.is_some()) {
             out.count(0);
             return Ok(());

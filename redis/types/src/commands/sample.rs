@@ -7,7 +7,7 @@ use crate::{
     fault::{Fault, Result},
     number,
     resp::Output,
-    value::{Type, Value},
+    value::{KeyType, Value},
 };
 
 /// The size of an empty string in a reply.
@@ -46,18 +46,18 @@ pub(crate) fn srandmember(value: &mut Value<'_>, args: &[&[u8]], out: &mut Outpu
     if args.len() > 3 {
         return Err(Fault::SYNTAX);
     }
-    sample(value, args, out, Type::Set)
+    sample(value, args, out, KeyType::Set)
 }
 
 pub(crate) fn hrandfield(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    sample(value, args, out, Type::Hash)
+    sample(value, args, out, KeyType::Hash)
 }
 
 pub(crate) fn zrandmember(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    sample(value, args, out, Type::SortedSet)
+    sample(value, args, out, KeyType::SortedSet)
 }
 
-fn parse_count(words: &[&[u8]], kind: Type) -> Result<Option<i64>> {
+fn parse_count(words: &[&[u8]], kind: KeyType) -> Result<Option<i64>> {
     let [count, options @ ..] = words else { return Ok(None) };
     let (count, max) = (number::integer(count)?, i64::MAX);
     if count < -max {
@@ -65,7 +65,7 @@ fn parse_count(words: &[&[u8]], kind: Type) -> Result<Option<i64>> {
     }
     match options {
         [] => Ok(Some(count)),
-        [option] if is(option, if kind == Type::Hash { "withvalues" } else { "withscores" }) => {
+        [option] if is(option, if kind == KeyType::Hash { "withvalues" } else { "withscores" }) => {
             if count.abs() > max / 2 {
                 Err(Fault::reply("ERR value is out of range"))
             } else {
@@ -77,11 +77,11 @@ fn parse_count(words: &[&[u8]], kind: Type) -> Result<Option<i64>> {
 }
 
 /// A negative count allows a member to be chosen more than once.
-fn sample(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, kind: Type) -> Result<()> {
+fn sample(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, kind: KeyType) -> Result<()> {
     let requested = parse_count(&args[2..], kind)?;
     let len = match kind {
-        Type::Set => value.set()?.len(),
-        Type::Hash => value.hash()?.len(),
+        KeyType::Set => value.set()?.len(),
+        KeyType::Hash => value.hash()?.len(),
         _ => value.sorted_set()?.len(),
     };
     let repeats = len > 0 && requested.is_none_or(i64::is_negative);
@@ -114,17 +114,17 @@ fn sample(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output, kind: Type) -
 
 fn write_ranks(
     value: &mut Value<'_>,
-    kind: Type,
+    kind: KeyType,
     ranks: Range<u64>,
     listing: Listing,
     out: &mut Output,
 ) -> Result<()> {
     let dictionary = match kind {
-        Type::Set => value.set()?,
-        Type::Hash => value.hash()?,
+        KeyType::Set => value.set()?,
+        KeyType::Hash => value.hash()?,
         _ => return sorted_set::write_ranks(&value.sorted_set()?, ranks, false, listing, out),
     };
-    if kind == Type::Set && ranks == (0..dictionary.len()) {
+    if kind == KeyType::Set && ranks == (0..dictionary.len()) {
         return set::write_members(&dictionary, out);
     }
     dictionary.each(ranks, |field, content| {

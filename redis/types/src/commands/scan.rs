@@ -5,7 +5,7 @@ use crate::{
     fault::{Fault, Result},
     glob, number,
     resp::Output,
-    value::{Type, Value},
+    value::{KeyType, Value},
 };
 
 const DEFAULT_COUNT: u64 = 10;
@@ -27,13 +27,13 @@ struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     /// Redis ignores the options if the key is missing, and reports a wrong type before their errors.
-    fn new(value: &Value<'_>, args: &[&'a [u8]], kind: Type) -> Result<Scan<'a>> {
+    fn new(value: &Value<'_>, args: &[&'a [u8]], kind: KeyType) -> Result<Scan<'a>> {
         let cursor = number::cursor(args[2])?;
         let (mut count, mut pattern) = (DEFAULT_COUNT, &b"*"[..]);
         let (mut options, mut omits_values) =
-            (if value.key_type() == Some(kind.into()) { &args[3..] } else { &[] }, false);
+            (if value.key_type() == Some(kind) { &args[3..] } else { &[] }, false);
         while let Some(first) = options.first() {
-            let is_flag = kind == Type::Hash && is(first, "novalues");
+            let is_flag = kind == KeyType::Hash && is(first, "novalues");
             let option = options.split_off(..if is_flag { 1 } else { 2 }).ok_or(Fault::SYNTAX)?;
             match option {
                 [_] => omits_values = true,
@@ -84,13 +84,13 @@ impl<'a> Scan<'a> {
 }
 
 pub(crate) fn hscan(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let mut scan = Scan::new(value, args, Type::Hash)?;
+    let mut scan = Scan::new(value, args, KeyType::Hash)?;
     let next = value.hash()?.scan(scan.cursor, scan.count, |field, content| scan.offer(&[field, content]))?;
     scan.reply(next, out)
 }
 
 pub(crate) fn sscan(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let mut scan = Scan::new(value, args, Type::Set)?;
+    let mut scan = Scan::new(value, args, KeyType::Set)?;
     let set = value.set()?;
     if set::visit_integers(&set, |member| scan.offer(&[member]))? {
         return scan.reply(0, out);
@@ -100,7 +100,7 @@ pub(crate) fn sscan(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> 
 }
 
 pub(crate) fn zscan(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
-    let mut scan = Scan::new(value, args, Type::SortedSet)?;
+    let mut scan = Scan::new(value, args, KeyType::SortedSet)?;
     let next = value.sorted_set()?.scan(scan.cursor, scan.count, |member, score| {
         scan.offer(&[member, number::format_double(score).as_bytes()]);
     })?;

@@ -1,6 +1,6 @@
 //! DUMP and RESTORE.
 
-use super::{Error, Format, Item, Payload, PayloadWriter, Piece, WholeGroup};
+use super::{Error, Format, Payload, PayloadWriter, Piece, WholeGroup};
 use crate::{
     fault::{Fault, Result},
     number,
@@ -37,28 +37,28 @@ pub fn serialize(value: &mut Value<'_>, format: Format) -> Result<Option<Payload
     let Some(kind) = value.key_type() else { return Ok(None) };
     let mut writer = PayloadWriter::new(format);
     let mut push = |piece: Piece<'_>| {
-        writer.push_piece(piece);
+        writer.push(piece);
         Ok(true)
     };
     match kind {
-        KeyType::String => _ = push(Piece::Item(Item::String(&value.string()?.read(0..u64::MAX)?)))?,
+        KeyType::String => _ = push(Piece::String(&value.string()?.read(0..u64::MAX)?))?,
         KeyType::List => {
             let list = value.list()?;
-            list.each(0..list.len(), false, |element| push(Piece::Item(Item::Element(element))))?;
+            list.each(0..list.len(), false, |element| push(Piece::Element(element)))?;
         }
         KeyType::Set => {
             let set = value.set()?;
-            set.each(0..set.len(), |member, _| push(Piece::Item(Item::Member(member))))?;
+            set.each(0..set.len(), |member, _| push(Piece::Member(member)))?;
         }
         KeyType::SortedSet => {
             let set = value.sorted_set()?;
-            set.each(0..set.len(), false, |member, score| push(Piece::Item(Item::Scored(member, score))))?;
+            set.each(0..set.len(), false, |member, score| push(Piece::Scored(member, score)))?;
         }
         KeyType::Hash => {
             let hash = value.hash()?;
             hash.each(0..hash.len(), |field, content| match hash.expiry(field)? {
                 Some(time) => push(Piece::ExpiringField(field, content, time)),
-                None => push(Piece::Item(Item::Field(field, content))),
+                None => push(Piece::Field(field, content)),
             })?;
         }
         KeyType::Stream => {
@@ -79,13 +79,11 @@ pub fn serialize(value: &mut Value<'_>, format: Format) -> Result<Option<Payload
 
 fn add(value: &mut Value<'_>, piece: Piece<'_>) -> Result<()> {
     match piece {
-        Piece::Item(Item::String(string)) => value.set_string(string),
-        Piece::Item(Item::Element(element)) => {
-            value.list().and_then(|mut list| list.insert(list.len(), element))
-        }
-        Piece::Item(Item::Member(member)) => value.set()?.insert(member, b"").map(drop),
-        Piece::Item(Item::Scored(member, score)) => value.sorted_set()?.insert(member, score).map(drop),
-        Piece::Item(Item::Field(field, content)) => value.hash()?.insert(field, content).map(drop),
+        Piece::String(string) => value.set_string(string),
+        Piece::Element(element) => value.list().and_then(|mut list| list.insert(list.len(), element)),
+        Piece::Member(member) => value.set()?.insert(member, b"").map(drop),
+        Piece::Scored(member, score) => value.sorted_set()?.insert(member, score).map(drop),
+        Piece::Field(field, content) => value.hash()?.insert(field, content).map(drop),
         Piece::ExpiringField(.., time) if time <= value.now() => Ok(()),
         Piece::ExpiringField(field, content, time) => {
             let mut hash = value.hash()?;

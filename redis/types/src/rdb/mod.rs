@@ -34,9 +34,9 @@ use crate::{
 static CRC: crc::Crc<u64, crc::Table<16>> = crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
 type Checksum = crc::Digest<'static, u64, crc::Table<16>>;
 
-/// A string value, or one entry of a collection.
+/// A string value, or one part of a collection or a stream.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Item<'a> {
+pub enum Piece<'a> {
     /// A whole string.
     String(&'a [u8]),
     /// The next element of a list.
@@ -47,30 +47,6 @@ pub enum Item<'a> {
     Scored(&'a [u8], f64),
     /// A field of a hash, with its value.
     Field(&'a [u8], &'a [u8]),
-}
-
-impl Item<'_> {
-    /// Fails if the item is too large for Twofold.
-    pub fn check_size(&self) -> Result<(), Fault> {
-        match self {
-            Item::String(string) => check_size("a string", string.len(), STRING_BYTES_MAX as usize),
-            Item::Element(element) => check_size("a list element", element.len(), ELEMENT_BYTES_MAX),
-            Item::Member(member) | Item::Scored(member, _) => {
-                check_size("a member", member.len(), MEMBER_BYTES_MAX)
-            }
-            Item::Field(field, value) => {
-                check_size("a field", field.len(), MEMBER_BYTES_MAX)?;
-                check_size("a field with its value", field.len() + value.len(), ELEMENT_BYTES_MAX)
-            }
-        }
-    }
-}
-
-/// A part of a value, including those that [`Item`] lacks.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Piece<'a> {
-    /// A string, or an element of a collection.
-    Item(Item<'a>),
     /// A field of a hash, with its value and its expiry time in Unix milliseconds.
     ExpiringField(&'a [u8], &'a [u8], u64),
     /// The next entry of a stream, with its fields and values.
@@ -85,8 +61,15 @@ impl Piece<'_> {
     /// Fails if the piece is too large for Twofold.
     pub fn check_size(&self) -> Result<(), Fault> {
         match *self {
-            Piece::Item(item) => item.check_size(),
-            Piece::ExpiringField(field, value, _) => Item::Field(field, value).check_size(),
+            Piece::String(string) => check_size("a string", string.len(), STRING_BYTES_MAX as usize),
+            Piece::Element(element) => check_size("a list element", element.len(), ELEMENT_BYTES_MAX),
+            Piece::Member(member) | Piece::Scored(member, _) => {
+                check_size("a member", member.len(), MEMBER_BYTES_MAX)
+            }
+            Piece::Field(field, value) | Piece::ExpiringField(field, value, _) => {
+                check_size("a field", field.len(), MEMBER_BYTES_MAX)?;
+                check_size("a field with its value", field.len() + value.len(), ELEMENT_BYTES_MAX)
+            }
             Piece::Entry(_, words) => check_entry(words),
             Piece::Stream(_) => Ok(()),
             Piece::Group(group) => group

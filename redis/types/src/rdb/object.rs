@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::{
-    Error, Item, Piece, Unsupported,
+    Error, Piece, Unsupported,
     input::{Input, VALKEY_VERSION_MIN},
     packed::{Packed, Packing},
     skip, stream,
@@ -40,16 +40,15 @@ const PACKED_NODE: u64 = 2;
 pub fn read<E: From<Error>>(
     input: &mut Input<impl Read>,
     code: u8,
-    visit_piece: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<Option<Unsupported>, E> {
     // The two projects assign the later codes independently.
     let is_valkey = input.version >= VALKEY_VERSION_MIN;
     if code >= VALKEY_HASH_EXPIRING && is_valkey != (code == VALKEY_HASH_EXPIRING) {
         return Err(Error::UnknownType(code).into());
     }
-    let visit = &mut |item: Item<'_>| visit_piece(Piece::Item(item));
     match code {
-        STRING => visit(Item::String(&input.string()?))?,
+        STRING => visit(Piece::String(&input.string()?))?,
         LIST | SET | HASH | SORTED_SET | SORTED_SET_TEXT => plain(input, code, visit)?,
         LIST_ZIPLIST => packed(input, Packing::Ziplist, LIST, visit)?,
         SET_INTSET => packed(input, Packing::Intset, SET, visit)?,
@@ -62,13 +61,11 @@ pub fn read<E: From<Error>>(
             (0..input.length()?).try_for_each(|_| packed(input, Packing::Ziplist, LIST, visit))?
         }
         LIST_OF_LISTPACKS => (0..input.length()?).try_for_each(|_| match input.length()? {
-            PLAIN_NODE => visit(Item::Element(&input.string()?)),
+            PLAIN_NODE => visit(Piece::Element(&input.string()?)),
             PACKED_NODE => packed(input, Packing::Listpack, LIST, visit),
             _ => Err(Error::Damaged("unknown kind of list node").into()),
         })?,
-        HASH_EXPIRING | HASH_LISTPACK_EXPIRING | VALKEY_HASH_EXPIRING => {
-            expiring_hash(input, code, visit_piece)?
-        }
+        HASH_EXPIRING | HASH_LISTPACK_EXPIRING | VALKEY_HASH_EXPIRING => expiring_hash(input, code, visit)?,
         ARRAY => {
             skip::array(input)?;
             return Ok(Some("arrays"));
@@ -79,7 +76,7 @@ pub fn read<E: From<Error>>(
         }
         _ => {
             let index = STREAMS.iter().position(|stream| *stream == code).ok_or(Error::UnknownType(code))?;
-            return stream::read(input, index + 1, visit_piece);
+            return stream::read(input, index + 1, visit);
         }
     }
     Ok(None)
@@ -88,14 +85,14 @@ pub fn read<E: From<Error>>(
 fn plain<E: From<Error>>(
     input: &mut Input<impl Read>,
     code: u8,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     (0..input.length()?).try_for_each(|_| {
         let first = input.string()?;
         match code {
-            LIST => visit(Item::Element(&first)),
-            SET => visit(Item::Member(&first)),
-            HASH => visit(Item::Field(&first, &input.string()?)),
+            LIST => visit(Piece::Element(&first)),
+            SET => visit(Piece::Member(&first)),
+            HASH => visit(Piece::Field(&first, &input.string()?)),
             SORTED_SET => visit(scored(&first, f64::from_le_bytes(input.array()?))?),
             _ => {
                 let score = match input.byte()? {
@@ -115,16 +112,16 @@ fn packed<E: From<Error>>(
     input: &mut Input<impl Read>,
     packing: Packing,
     code: u8,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let bytes = input.string()?;
     let mut entries = Packed::new(packing, &bytes)?;
     while !entries.is_finished() {
         let first = entries.entry()?;
         match code {
-            LIST => visit(Item::Element(&first))?,
-            SET => visit(Item::Member(&first))?,
-            HASH => visit(Item::Field(&first, &entries.entry()?))?,
+            LIST => visit(Piece::Element(&first))?,
+            SET => visit(Piece::Member(&first))?,
+            HASH => visit(Piece::Field(&first, &entries.entry()?))?,
             _ => visit(scored(&first, parse_score(&entries.entry()?))?)?,
         }
     }
@@ -138,7 +135,7 @@ fn expiring_hash<E: From<Error>>(
     visit: &mut dyn FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut visit = |field: &[u8], value: &[u8], time: Option<u64>| {
-        visit(time.map_or(Piece::Item(Item::Field(field, value)), |time| {
+        visit(time.map_or(Piece::Field(field, value), |time| {
             Piece::ExpiringField(field, value, time.min(TIME_MAX))
         }))
     };
@@ -170,10 +167,10 @@ fn parse_score(text: &[u8]) -> f64 {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
 }
 
-fn scored(member: &[u8], score: f64) -> Result<Item<'_>, Error> {
+fn scored(member: &[u8], score: f64) -> Result<Piece<'_>, Error> {
     if score.is_nan() {
         Err(Error::Damaged("a score is not a number"))
     } else {
-        Ok(Item::Scored(member, score))
+        Ok(Piece::Scored(member, score))
     }
 }

@@ -1,7 +1,7 @@
 //! The serialized value of DUMP and RESTORE: a type code, the value, a format version and a checksum.
 
 use super::{
-    CRC, Error, Item, Piece, Unsupported,
+    CRC, Error, Piece, Unsupported,
     format::{Difference, Format},
     input::{Input, VALKEY_VERSION_MIN},
     object,
@@ -71,36 +71,28 @@ impl PayloadWriter {
         self.bytes.len() + self.stream.as_ref().map_or(0, |stream| stream.size())
     }
 
-    /// Appends an item. All items must be of one kind, and a string must be the only item.
-    pub fn push(&mut self, item: Item<'_>) {
-        let (code, first) = match item {
-            Item::String(string) => (object::STRING, string),
-            Item::Element(element) => (object::LIST, element),
-            Item::Member(member) => (object::SET, member),
-            Item::Scored(member, _) => (object::SORTED_SET, member),
-            Item::Field(field, _) => (object::HASH, field),
+    /// Appends a piece. All pieces must belong to one type, and a string must be the only piece.
+    pub fn push(&mut self, piece: Piece<'_>) {
+        let (code, first, time) = match piece {
+            Piece::String(string) => (object::STRING, string, None),
+            Piece::Element(element) => (object::LIST, element, None),
+            Piece::Member(member) => (object::SET, member, None),
+            Piece::Scored(member, _) => (object::SORTED_SET, member, None),
+            Piece::Field(field, _) => (object::HASH, field, None),
+            Piece::ExpiringField(field, _, time) => (object::HASH, field, Some(time)),
+            Piece::Entry(id, words) => return self.stream().push_entry(id, words),
+            Piece::Stream(state) => return self.stream().state = state,
+            Piece::Group(group) => return self.stream().push_group(group),
         };
         (self.code, self.count) = (code, self.count + 1);
-        self.fields.extend((code == object::HASH).then_some((self.bytes.len(), None)));
+        self.fields.extend((code == object::HASH).then_some((self.bytes.len(), time)));
         write_string(&mut self.bytes, first);
-        match item {
-            Item::Scored(_, score) => self.bytes.extend(score.to_le_bytes()),
-            Item::Field(_, value) => write_string(&mut self.bytes, value),
-            _ => {}
-        }
-    }
-
-    /// Appends a piece. All pieces must belong to one type.
-    pub fn push_piece(&mut self, piece: Piece<'_>) {
         match piece {
-            Piece::Item(item) => self.push(item),
-            Piece::ExpiringField(field, value, time) => {
-                self.push(Item::Field(field, value));
-                self.fields[self.count - 1].1 = Some(time);
+            Piece::Scored(_, score) => self.bytes.extend(score.to_le_bytes()),
+            Piece::Field(_, value) | Piece::ExpiringField(_, value, _) => {
+                write_string(&mut self.bytes, value)
             }
-            Piece::Entry(id, words) => self.stream().push_entry(id, words),
-            Piece::Stream(state) => self.stream().state = state,
-            Piece::Group(group) => self.stream().push_group(group),
+            _ => {}
         }
     }
 

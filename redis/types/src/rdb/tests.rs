@@ -35,13 +35,11 @@ fn content_of(bytes: &[u8]) -> Result<String, Error> {
     let mut kind = None;
     let unsupported = snapshot.pieces(&key, |piece| {
         match piece {
-            Piece::Item(Item::String(bytes) | Item::Element(bytes) | Item::Member(bytes)) => {
+            Piece::String(bytes) | Piece::Element(bytes) | Piece::Member(bytes) => {
                 items.push(bytes.escape_ascii().to_string());
             }
-            Piece::Item(Item::Scored(member, score)) => {
-                items.push(format!("{}={score}", member.escape_ascii()))
-            }
-            Piece::Item(Item::Field(field, value)) => {
+            Piece::Scored(member, score) => items.push(format!("{}={score}", member.escape_ascii())),
+            Piece::Field(field, value) => {
                 items.push(format!("{}={}", field.escape_ascii(), value.escape_ascii()));
             }
             Piece::ExpiringField(..) => kind = Some("expiring hash fields"),
@@ -103,7 +101,7 @@ fn decompression_is_limited_before_it_begins() {
 
 fn written(format: Format, pieces: &[Piece<'_>]) -> PayloadWriter {
     let mut writer = PayloadWriter::new(format);
-    pieces.iter().for_each(|piece| writer.push_piece(*piece));
+    pieces.iter().for_each(|piece| writer.push(*piece));
     writer
 }
 
@@ -131,7 +129,7 @@ fn each_format_has_the_trailer_of_its_servers() {
 
 #[test]
 fn expiring_fields_have_the_encoding_of_their_format() {
-    let pieces = [Piece::ExpiringField(b"f", b"v", 7), Piece::Item(Item::Field(b"n", b"w"))];
+    let pieces = [Piece::ExpiringField(b"f", b"v", 7), Piece::Field(b"n", b"w")];
     let redis = sealed(b"\x18\x07\0\0\0\0\0\0\0\x02\x01\x01f\x01v\0\x01n\x01w\x0C\0");
     let valkey =
         sealed(b"\x16\x02\x01f\x01v\x07\0\0\0\0\0\0\0\x01n\x01w\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x50\0");
@@ -143,7 +141,7 @@ fn expiring_fields_have_the_encoding_of_their_format() {
 fn a_file_warns_of_the_first_key_of_each_kind_that_some_servers_cannot_load() {
     let long = [b'x'; 16378];
     let (string, hash, stream) = (
-        Piece::Item(Item::String(&long)),
+        Piece::String(&long),
         Piece::ExpiringField(b"f", b"v", 7),
         Piece::Entry(Id::new(1, 1), &[&long, b"v"]),
     );

@@ -35,32 +35,8 @@ const IS_INDEXED: u8 = 2;
 const HAS_STATE: u8 = 4;
 const CHUNKED: u8 = 5;
 
-/// The type of a key other than a stream.
+/// The type of a key. The numbers are those of the `kind` column.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[repr(u8)]
-pub enum Type {
-    /// A string or bitmap.
-    String = 0,
-    /// A list.
-    List = 1,
-    /// A set.
-    Set = 2,
-    /// A sorted set.
-    SortedSet = 3,
-    /// A hash.
-    Hash = 4,
-}
-
-impl Type {
-    /// The type that a `kind` column stands for. A stream appears as a list.
-    #[inline]
-    pub fn of_kind(kind: u8) -> Option<Type> {
-        KeyType::of_kind(kind).map(KeyType::nearest)
-    }
-}
-
-/// The type of a key, including those that [`Type`] lacks. The numbers are those of the `kind` column.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum KeyType {
     /// A string, which includes bitmaps and HyperLogLogs.
@@ -93,24 +69,6 @@ impl KeyType {
     /// Its name in the reply to TYPE.
     pub fn name(self) -> &'static str {
         ["string", "list", "set", "zset", "hash", "string", "stream"][self as usize]
-    }
-
-    #[inline]
-    pub(crate) fn nearest(self) -> Type {
-        match self {
-            KeyType::String => Type::String,
-            KeyType::List | KeyType::Stream => Type::List,
-            KeyType::Set => Type::Set,
-            KeyType::SortedSet => Type::SortedSet,
-            KeyType::Hash => Type::Hash,
-        }
-    }
-}
-
-impl From<Type> for KeyType {
-    #[inline]
-    fn from(kind: Type) -> KeyType {
-        KeyType::BY_KIND[kind as usize]
     }
 }
 

@@ -17,8 +17,9 @@ use std::{borrow::Cow, cell::Cell};
 
 use twofold_proto::random::Random;
 
-pub use self::head::KeyType;
-pub use self::{dictionary::Dictionary, head::Type, list::List, sorted_set::SortedSet, string::ByteString};
+pub use self::{
+    dictionary::Dictionary, head::KeyType, list::List, sorted_set::SortedSet, string::ByteString,
+};
 use self::{head::KeyHead, stream::Stream};
 use crate::{
     event::{self, Event},

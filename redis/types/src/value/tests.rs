@@ -146,7 +146,7 @@ fn the_stored_format_of_a_buffer_stays_readable() {
     let leaf = [vec![0], entry(b'a', &[]), entry(b'c', &[])].concat();
     let fields = [&[3][..], &5u64.to_le_bytes(), &7u64.to_le_bytes(), &[2, root.len() as u8]].concat();
     let mut head = Vec::new();
-    crate::layout::put_head_body(Type::SortedSet as u8, &[&fields, &root, page::EMPTY], &mut head);
+    crate::layout::put_head_body(KeyType::SortedSet as u8, &[&fields, &root, page::EMPTY], &mut head);
     let (mut rows, mut members) =
         (Rows { head: Some(head), pages: [((5, 7), leaf)].into(), ..Rows::default() }, Vec::new());
     rows.step(|value| {

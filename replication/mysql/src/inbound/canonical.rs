@@ -79,7 +79,7 @@ impl Draft {
     pub fn has_certain_values(&self, database: &str, sql_mode: &str, text: &str) -> bool {
         match self.session(database, sql_mode).and_then(|session| self.bind(&session, text)) {
             Ok(Some(Define::Alter(alteration))) => {
-                alteration.decoded().has_certain_values(sql_mode.contains("STRICT_"))
+                alteration.has_certain_values(sql_mode.contains("STRICT_"))
             }
             _ => false,
         }

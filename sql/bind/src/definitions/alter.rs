@@ -29,12 +29,12 @@ use super::{
     alter_columns::DraftColumns,
     alter_constraints::DraftConstraints,
     alter_keys::DraftKeys,
-    alteration::Alteration,
     charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default},
     column_def::Columns,
     constraint::{Declaration, check_temporary},
     define::{TableOptions, check_first_id, set_comment},
     key::Key,
+    partition_change::PartitionWork,
     rename::table_exists,
 };
 
@@ -59,6 +59,8 @@ pub struct TableAlteration {
     pub unless_empty: Option<SqlError>,
     /// If the statement sets the storage of a Redis database: the same change of its page table.
     pub redis_pages: Option<Box<TableAlteration>>,
+    /// What a change of partitions does to the rows.
+    pub partition_work: Option<PartitionWork>,
     /// For each column of `new`, the column of `old` that has its values.
     pub(super) origins: Vec<Option<u16>>,
     /// The new names of the indexes that stay, by their old names.
@@ -138,7 +140,7 @@ impl Binder<'_> {
             Alter::Optimize(names) => {
                 let table = |name| {
                     let name = self.changed_with(Privilege::Select | Privilege::Insert, name)?;
-                    Ok((name.clone(), self.alteration(name, &[Clause::Force]).map(Alteration::from)))
+                    Ok((name.clone(), self.alteration(name, &[Clause::Force])))
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Define::Optimize)
             }
@@ -164,7 +166,7 @@ impl Binder<'_> {
                 format!("ORDER BY ignored as there is a user-defined clustered index in the table '{table}'");
             self.warnings.borrow_mut().push((Level::Warning, SqlError::new(codes::UNKNOWN_ERROR, text)));
         }
-        Ok(Define::Alter(Box::new(alteration.into())))
+        Ok(Define::Alter(Box::new(alteration)))
     }
 
     pub(super) fn alteration(
@@ -235,7 +237,8 @@ impl Binder<'_> {
             record_binary(&mut new);
         }
         collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
-        self.set_retention(&name, &mut new, Some(old.schema.def()), &options.retention)?;
+        let partition_work =
+            self.set_retention(&name, &mut new, Some(old.schema.def()), &options.retention)?;
         let changes_more = |clause: &Clause| {
             !matches!(
                 clause,
@@ -255,7 +258,7 @@ impl Binder<'_> {
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,
-
+            partition_work,
             algorithm: options.algorithm,
             lock: options.lock,
             old: old.schema.clone(),

@@ -6,7 +6,7 @@ use crate::{
     *,
 };
 
-fn alteration(query: &str) -> Alteration {
+fn alteration(query: &str) -> TableAlteration {
     match bind(query).unwrap() {
         Statement::Define(ref define) if let Define::Alter(alteration) = &**define => (**alteration).clone(),
         other => panic!("{query}: {other:?}"),
@@ -16,7 +16,7 @@ fn alteration(query: &str) -> Alteration {
 #[test]
 fn the_cheapest_atomic_method_is_chosen() {
     let is_in_place =
-        |query: &str| matches!(alteration(query).decoded().choose_method().unwrap(), AlterMethod::InPlace(_));
+        |query: &str| matches!(alteration(query).choose_method().unwrap(), AlterMethod::InPlace(_));
     for query in [
         "ALTER TABLE t ADD x INT NOT NULL, ADD y TEXT AFTER x, RENAME TO z, COMMENT 'z'",
         "ALTER TABLE t MODIFY b VARCHAR(20), MODIFY p DECIMAL(9,2), MODIFY n INT UNSIGNED, MODIFY at DATETIME(6)",
@@ -54,7 +54,7 @@ fn the_cheapest_atomic_method_is_chosen() {
     }
     let moved = alteration("ALTER TABLE u DROP a, MODIFY f DOUBLE FIRST, ADD x INT AFTER id, LOCK=SHARED");
     assert_eq!(
-        moved.decoded().choose_method(),
+        moved.choose_method(),
         Ok(AlterMethod::Rebuild { copied: vec![(0, 3), (1, 0), (3, 2)], blocks_writes: true })
     );
 }
@@ -66,7 +66,7 @@ fn existing_rows_get_a_value_in_an_added_column() {
     let shown = |definition: &str| {
         let column = column(definition);
         let mut table = table().table().clone();
-        table.columns = vec![table.columns[0].clone(), table.columns[1].clone(), column.clone()];
+        table.columns = vec![table.columns[0].clone(), table.columns[1].clone(), column.to_stored()];
         let line = show_create("t", &table).lines().nth(3).unwrap().trim().trim_end_matches(',').to_owned();
         (format!("{:?}", column.initial_value()), line.replace("`x` ", ""))
     };

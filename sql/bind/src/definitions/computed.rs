@@ -52,9 +52,7 @@ impl Binder<'_> {
             view.retarget(statement);
         }
         match statement {
-            Statement::Explain(statement) | Statement::ExplainTree { statement, .. } => {
-                self.bind_computed(statement)?
-            }
+            Statement::Explain(statement, _) => self.bind_computed(statement)?,
             Statement::Insert(insert) => {
                 if !matches!(insert.conflict, Conflict::Update(_)) {
                     self.accept_stored_values(&mut insert.table, insert.columns.iter().copied());
@@ -116,6 +114,7 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         self.check_coverage(table)?;
         self.check_in_local_time(table)?;
+        table.row_checks = self.row_checks.borrow().get(&table.schema.id).cloned().map(Arc::new);
         table.computed = self.computed_columns(table, wants_default)?;
         table.time_zone = self.session.time_zone().clone();
         Ok(())

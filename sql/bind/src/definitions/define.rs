@@ -1,7 +1,7 @@
 //! Databases and tables: CREATE, DROP.
 
 use super::retention::Retention;
-use crate::{Alteration, Binder, HiddenCreation, refuse};
+use crate::{Binder, HiddenCreation, TableAlteration, refuse};
 use twofold_expr::{
     collation,
     declared::Declared,
@@ -90,7 +90,7 @@ pub enum Define {
         if_exists: bool,
     },
     /// Changes a table atomically.
-    Alter(Box<Alteration>),
+    Alter(Box<TableAlteration>),
     /// Changes the default collation of a database.
     AlterDatabase {
         /// Its name.
@@ -106,7 +106,7 @@ pub enum Define {
         views: Vec<ViewRename>,
     },
     /// Rebuilds tables. Those that cannot be rebuilt have an error, which becomes a row of the result.
-    Optimize(Vec<(TableName, Result<Alteration, SqlError>)>),
+    Optimize(Vec<(TableName, Result<TableAlteration, SqlError>)>),
     /// Creates a temporary table, or a table with the rows of a query.
     CreateHidden(Box<HiddenCreation>),
     /// Creates, alters or drops a stored program.

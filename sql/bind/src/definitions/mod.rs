@@ -8,7 +8,6 @@ pub(super) mod alter_method;
 #[cfg(test)]
 mod alter_tests;
 pub(super) mod alter_values;
-pub(super) mod alteration;
 pub(crate) mod charset;
 pub(super) mod check_text;
 pub(super) mod column;

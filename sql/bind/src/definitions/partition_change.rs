@@ -1,6 +1,6 @@
 //! Binds the definition of logical partitions, and the clauses of ALTER TABLE that manage them.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::collections::BTreeSet;
 
 use twofold_expr::{
     declared::type_text,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// What the runner does with a table's rows when its partitions change. Conditions are SQL text.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub enum PartitionWork {
     /// All rows must satisfy this condition.
     Check(String),
@@ -82,17 +82,18 @@ fn is_exchangeable(one: &Schema, other: &Schema) -> bool {
 }
 
 impl Binder<'_> {
-    /// The partitions of a table after the statement. Records the [`PartitionWork`] if the table `has_rows`.
+    /// The partitions of a table after the statement. Also returns what that means for its rows.
     pub(super) fn change_partitions(
         &self,
         table: &TableName,
         definition: &TableDef,
         old: Option<LogicalPartitions>,
         change: &PartitionChange,
-        has_rows: bool,
-    ) -> Result<Option<LogicalPartitions>, SqlError> {
+    ) -> Result<(Option<LogicalPartitions>, Option<PartitionWork>), SqlError> {
         let mut all = match change {
-            PartitionChange::Define(declared) if !self.is_recorded(declared, definition)? => return Ok(None),
+            PartitionChange::Define(declared) if !self.is_recorded(declared, definition)? => {
+                return Ok((None, None));
+            }
             PartitionChange::Define(declared) => {
                 with_canonical_keys(LogicalPartitions { partitions: Vec::new(), ..declared.clone() })
             }
@@ -179,8 +180,7 @@ impl Binder<'_> {
         {
             work = for_conditions(all.clone(), definition).coverage().map(PartitionWork::Check);
         }
-        self.extras.borrow_mut().partition_work = work.filter(|_| has_rows).map(Rc::new);
-        Ok(Some(all))
+        Ok((Some(all), work))
     }
 
     /// Whether the catalog keeps these partitions. A clause that only places the rows needs none.

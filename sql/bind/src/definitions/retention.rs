@@ -16,7 +16,7 @@ use twofold_sql_syntax::{
     parse_expression,
 };
 
-use super::{define::find_column, partition_values::key_column};
+use super::{define::find_column, partition_change::PartitionWork, partition_values::key_column};
 use crate::{Binder, expressions::names::Names, rewrite::local_time::localized, tree::BoundTable};
 
 /// What a statement says about the partitions and the TTL of its table.
@@ -49,12 +49,12 @@ impl Binder<'_> {
         new: &mut TableDef,
         old: Option<&TableDef>,
         clauses: &Retention<'_>,
-    ) -> Result<(), SqlError> {
+    ) -> Result<Option<PartitionWork>, SqlError> {
         let kept = old.and_then(|old| old.partitioning.as_deref()).filter(|_| !clauses.removes_partitioning);
         let kept = kept.map(LogicalPartitions::parse).transpose()?;
-        let partitions = match clauses.partitions {
-            Some(change) => self.change_partitions(name, new, kept, change, old.is_some())?,
-            None => kept,
+        let (partitions, work) = match clauses.partitions {
+            Some(change) => self.change_partitions(name, new, kept, change)?,
+            None => (kept, None),
         };
         let expiry = match &clauses.expiry {
             Some(declared) => declared.clone(),
@@ -91,7 +91,7 @@ impl Binder<'_> {
         // The runner brings it up to date.
         new.coverage = old.and_then(|old| old.coverage.clone()).filter(|_| partitions.is_some());
         new.expiry = expiry.as_ref().map(ToString::to_string);
-        Ok(())
+        Ok(work)
     }
 
     fn check_keys(

@@ -3,8 +3,6 @@
 //! A STORED column is computed in its writer's zone. A VIRTUAL one is kept in UTC, for indexes, partitions and other protocols,
 //! and a reader in another zone computes it again.
 
-use std::rc::Rc;
-
 use twofold_expr::{
     declared::Computed,
     error::SqlError,
@@ -86,12 +84,7 @@ impl Binder<'_> {
                 let condition = Binder::new(&|_| None, &session, 0, &parsed)
                     .condition(&condition, &Names::of(&from, "check constraint"))?;
                 let violation = Expr::Unary(Unary::IsFalse, Box::new(table.as_seen(&condition, zone)));
-                let mut extras = self.extras.borrow_mut();
-                Rc::make_mut(extras.row_checks.get_or_insert_default()).local.push((
-                    table.schema.id,
-                    check.clone(),
-                    violation,
-                ));
+                self.add_row_check(table, |checks| checks.local.push((check.clone(), violation)));
             }
         }
         Ok(())

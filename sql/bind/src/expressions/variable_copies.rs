@@ -70,6 +70,11 @@ impl VariableCopies {
 }
 
 impl Binder<'_> {
+    /// The copies of user variables in the statement that has been bound, if they are large enough to be charged.
+    pub fn take_variable_copies(&self) -> Option<Rc<VariableCopies>> {
+        self.variable_copies.take()
+    }
+
     /// Sets the account that pays for the values of user variables.
     pub fn with_allowance(mut self, allowance: Rc<dyn Allowance>) -> Self {
         self.variable_copies.allowance = Some(allowance);

@@ -29,7 +29,12 @@ pub enum Delivery {
         offset: Option<Expr>,
     },
     /// There must be at most one row, which the expressions of these settings read.
-    Assign(Vec<Setting>),
+    Assign {
+        /// The variables and their values.
+        settings: Vec<Setting>,
+        /// Whether it stands for SET, DO, the arguments of CALL, or a condition or value in a stored program.
+        is_evaluation: bool,
+    },
 }
 
 impl Binder<'_> {
@@ -37,7 +42,8 @@ impl Binder<'_> {
     pub(crate) fn select_statement(&self, query: &ast::Query) -> Result<Statement, SqlError> {
         let mut select = self.query(query, None)?;
         if !self.parsed.into.is_empty() {
-            select.delivery = Delivery::Assign(self.variables_of(&mut select)?);
+            select.delivery =
+                Delivery::Assign { settings: self.variables_of(&mut select)?, is_evaluation: false };
         } else if query.body.first_select().is_some_and(|first| first.counts_all) {
             select.delivery = Delivery::CountAll { limit: select.limit.take(), offset: select.offset.take() };
         }
@@ -108,7 +114,6 @@ impl Binder<'_> {
         if given.is_empty() && applied.is_empty() && !self.calls_functions.get() {
             return Ok(Statement::Set(settings));
         }
-        self.extras.borrow_mut().is_evaluation = true;
         let mut output = Vec::new();
         for setting in &mut settings {
             if let Setting::User(_, value, _)
@@ -125,7 +130,7 @@ impl Binder<'_> {
                 });
             }
         }
-        let delivery = Delivery::Assign(settings);
+        let delivery = Delivery::Assign { settings, is_evaluation: true };
         Ok(Statement::Select(Box::new(Select { given, applied, output, delivery, ..Select::of(from) })))
     }
 }

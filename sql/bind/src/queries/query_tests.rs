@@ -102,14 +102,18 @@ fn hints_reach_the_planner() {
 
 #[test]
 fn explain_and_analyze_have_their_statements() {
-    assert!(matches!(bind("EXPLAIN FORMAT=TRADITIONAL SELECT 1"), Ok(Statement::Explain(_))));
+    use crate::tree::Explanation;
+    assert!(matches!(
+        bind("EXPLAIN FORMAT=TRADITIONAL SELECT 1"),
+        Ok(Statement::Explain(_, Explanation::Table))
+    ));
     assert!(matches!(
         bind("EXPLAIN FORMAT=TREE DELETE t FROM t, u"),
-        Ok(Statement::ExplainTree { analyze: false, .. })
+        Ok(Statement::Explain(_, Explanation::Tree))
     ));
     assert!(matches!(
         bind("EXPLAIN ANALYZE WITH c AS (SELECT 1) SELECT 1"),
-        Ok(Statement::ExplainTree { analyze: true, .. })
+        Ok(Statement::Explain(_, Explanation::Analyzed))
     ));
     let Ok(Statement::Analyze(tables)) = bind("ANALYZE LOCAL TABLE t, d.missing") else { panic!() };
     let found: Vec<_> = tables.iter().map(|(name, schema)| (name.to_string(), schema.is_some())).collect();

@@ -29,6 +29,8 @@ pub struct BoundTable {
     pub time_zone: TimeZone,
     /// In such a table, the triggers that the statement can fire.
     pub triggers: Triggers,
+    /// In such a table, the conditions on the written rows.
+    pub row_checks: Option<Arc<crate::writes::row_checks::RowChecks>>,
     /// The names that a view or a row alias gives its columns. The statement cannot refer to a column that has none.
     pub(crate) column_aliases: Option<Arc<[Option<String>]>>,
     /// Whether the statement assigns values that another table has already stored.
@@ -50,6 +52,7 @@ impl BoundTable {
             computed: Vec::new(),
             time_zone: TimeZone::default(),
             triggers: Triggers::default(),
+            row_checks: None,
             column_aliases: None,
             copies_values: false,
             local_columns: Vec::new(),

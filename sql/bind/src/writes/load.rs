@@ -44,6 +44,8 @@ pub struct Load {
     pub is_binary: Vec<bool>,
     /// An INSERT of one row, whose values read the fields as columns. It has no row if the statement needs more than that.
     pub insert: Insert,
+    /// The rules by which lines become rows.
+    pub loader: Loader,
 }
 
 impl Load {
@@ -129,6 +131,7 @@ impl Binder<'_> {
             charset: loader.charset.and_then(FileCharset::native),
             is_binary: loader.fields.iter().map(is_binary).collect(),
             insert: Insert {
+                replaceable: None,
                 table,
                 columns,
                 source,
@@ -138,14 +141,9 @@ impl Binder<'_> {
                 ignores_updates: false,
                 sets_expiry: false,
             },
+            loader,
         };
-        self.loader.replace(Some(Box::new(loader)));
         Ok(Statement::Load(Box::new(bound)))
-    }
-
-    /// The rules of the LOAD DATA that has been bound.
-    pub fn take_loader(&self) -> Option<Box<Loader>> {
-        self.loader.take()
     }
 
     fn bind_loader(&self, load: &LoadData, table: &BoundTable) -> Result<Loader, SqlError> {

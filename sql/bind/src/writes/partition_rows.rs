@@ -1,6 +1,6 @@
 //! The conditions that logical partitions put on the rows that a statement reads and writes.
 
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{
     error::{SqlError, codes},
@@ -16,9 +16,9 @@ use crate::{
     Binder,
     definitions::partition_values::for_conditions,
     expressions::names::same_name,
-    extras::{PartitionCheck, PartitionRule},
     session::{Duty, Session},
     tree::{BoundTable, Rows, Source},
+    writes::row_checks::{PartitionCheck, PartitionRule},
 };
 
 /// The longest condition that the catalog keeps for data nodes.
@@ -221,8 +221,8 @@ impl Binder<'_> {
 
     /// The latest check is tested first.
     fn add_check(&self, table: &BoundTable, text: &str, rule: PartitionRule) -> Result<(), SqlError> {
-        let check = PartitionCheck { table: table.schema.id, condition: self.on_row(table, text)?, rule };
-        Rc::make_mut(self.extras.borrow_mut().row_checks.get_or_insert_default()).partitions.insert(0, check);
+        let check = PartitionCheck { condition: self.on_row(table, text)?, rule };
+        self.add_row_check(table, |checks| checks.partitions.insert(0, check));
         Ok(())
     }
 }

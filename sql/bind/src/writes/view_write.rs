@@ -3,7 +3,7 @@
 //! An UPDATE or DELETE is bound like a query of the view, which is then [merged](super::view_merge) with it. An INSERT is bound
 //! against a copy of the table whose columns have the view's names, and the real table takes the copy's place afterwards.
 
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{
     collation::Derivation,
@@ -41,17 +41,18 @@ pub(crate) struct WrittenView {
     table: BoundTable,
     /// The table columns that the view has, in its order.
     columns: Vec<usize>,
+    replaceable: Option<Expr>,
 }
 
 impl WrittenView {
     /// Makes a statement that was bound against the renamed copy change the real table.
     pub fn retarget(self, statement: &mut Statement) {
         match statement {
-            Statement::Explain(statement) | Statement::ExplainTree { statement, .. } => {
-                self.retarget(statement)
+            Statement::Explain(statement, _) => self.retarget(statement),
+            Statement::Insert(insert) => (insert.table, insert.replaceable) = (self.table, self.replaceable),
+            Statement::Load(load) => {
+                (load.insert.table, load.insert.replaceable) = (self.table, self.replaceable)
             }
-            Statement::Insert(insert) => insert.table = self.table,
-            Statement::Load(load) => load.insert.table = self.table,
             _ => {}
         }
     }
@@ -195,13 +196,13 @@ impl Binder<'_> {
         let table =
             view.table(source).filter(|_| distinct.len() == view.made.columns.len()).ok_or_else(refusal)?;
         self.prepare_view(&view, source, table, needed)?;
-        if needed.contains(Privilege::Delete) && !view.merged.conditions().is_empty() {
-            let visible = self.stored_row_condition(&view, table, view.merged.conditions(), "REPLACE")?;
-            self.extras.borrow_mut().replaceable = Some(Rc::new(visible));
-        }
+        let replaceable = (needed.contains(Privilege::Delete) && !view.merged.conditions().is_empty())
+            .then(|| self.stored_row_condition(&view, table, view.merged.conditions(), "REPLACE"))
+            .transpose()?;
         let columns = view.columns_in(source);
         self.written_view.replace(Some(WrittenView {
             table: table.clone(),
+            replaceable,
             columns: columns.iter().flatten().copied().collect(),
         }));
         Ok(renamed(table, &view, &columns))
@@ -330,8 +331,7 @@ impl Binder<'_> {
         if !view.merged.checked.is_empty() {
             let condition =
                 self.stored_row_condition(view, table, &view.merged.checked, "WITH CHECK OPTION")?;
-            Rc::make_mut(self.extras.borrow_mut().row_checks.get_or_insert_default()).view =
-                Some((view.name.clone(), condition));
+            self.add_row_check(table, |checks| checks.view = Some((view.name.clone(), condition)));
         }
         Ok(())
     }

@@ -64,6 +64,8 @@ pub struct Insert {
     pub ignores_updates: bool,
     /// Whether the last value in each row is the row's [expiry time](crate::row_expiry).
     pub sets_expiry: bool,
+    /// The condition of the view that it writes through. REPLACE must not delete other rows.
+    pub replaceable: Option<Expr>,
 }
 
 impl Insert {
@@ -233,6 +235,7 @@ impl Binder<'_> {
         let (given, more) = (frame.given.take(), insert.more.clone());
         let ignores_updates = *ignores && !updates.is_empty();
         Ok(Statement::Insert(Box::new(Insert {
+            replaceable: None,
             columns,
             source,
             more,

@@ -21,7 +21,7 @@ use twofold_proto::{
 };
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
-    AlterMethod, Alteration, ConstraintPlan, TableAlteration, check_values,
+    AlterMethod, ConstraintPlan, TableAlteration, check_values,
     definitions::{
         index::{cannot_drop, duplicate_name},
         partition_values::check_partition_values,
@@ -308,14 +308,14 @@ impl Runner {
     /// Rebuilds tables, and sends MySQL's report.
     pub(crate) async fn optimize(
         &mut self,
-        tables: &[(TableName, Result<Alteration, SqlError>)],
+        tables: &[(TableName, Result<TableAlteration, SqlError>)],
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<(), Stop> {
         let mut rows = Vec::new();
         for (name, alteration) in tables {
             let result = match alteration {
-                Ok(alteration) => self.recreate(&alteration.decoded(), context).await,
+                Ok(alteration) => self.recreate(alteration, context).await,
                 Err(error) => Err(error.clone().into()),
             };
             let messages = match result {

@@ -67,7 +67,7 @@ impl Runner {
         // MySQL's other changes begin with an exclusive lock.
         let readers_pass = match define {
             Define::Alter(alteration) => {
-                matches!(alteration.decoded().choose_method(), Ok(AlterMethod::Rebuild { .. }))
+                matches!(alteration.choose_method(), Ok(AlterMethod::Rebuild { .. }))
             }
             _ => matches!(define, Define::Program(_)),
         };

@@ -256,14 +256,16 @@ impl Runner {
             self.await_purges(statement).await?;
             return Err(purge_in_progress().into());
         }
-        match (define, statement.extras.partition_work.as_deref()) {
-            (Define::Alter(alteration), Some(PartitionWork::Exchange(_, other))) => {
+        match define {
+            Define::Alter(alteration)
+                if let Some(PartitionWork::Exchange(_, other)) = &alteration.partition_work =>
+            {
                 self.lock_named(&[alteration.old.name.clone(), other.catalog()], bound, false).await?
             }
             _ => self.lock_for_change(define, bound).await?,
         }
         let before = self.handle().tables();
-        let defined = self.apply_define(statement, define, context, output).await;
+        let defined = self.apply_define(define, context, output).await;
         let mut names = self.changed_by(define, &before);
         match define {
             Define::CreateTable { table, .. } => names.push(table.name.clone()),
@@ -282,7 +284,6 @@ impl Runner {
 
     async fn apply_define(
         &mut self,
-        statement: &Compiled,
         define: &Define,
         context: &Context<'_>,
         output: &mut Output<'_>,
@@ -297,9 +298,9 @@ impl Runner {
                 self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
             }
             _ => {
-                let affected = match (define, &statement.extras.partition_work) {
-                    (Define::Alter(alteration), Some(work)) => {
-                        Box::pin(self.alter_partitions(&alteration.decoded(), work, context)).await?
+                let affected = match define {
+                    Define::Alter(alteration) if let Some(work) = &alteration.partition_work => {
+                        Box::pin(self.alter_partitions(alteration, work, context)).await?
                     }
                     _ => self.define(define, context).await?,
                 };
@@ -494,7 +495,7 @@ impl Runner {
                 }
                 Ok(0)
             }
-            Define::Alter(alteration) => self.alter(&alteration.decoded(), context).await,
+            Define::Alter(alteration) => self.alter(alteration, context).await,
 
             Define::Rename { tables, views } => Ok(self.rename(tables, views).await.map(|()| 0)?),
             Define::CreateDatabase { .. }

@@ -81,9 +81,10 @@ impl Runner {
             let mut compiled =
                 Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);
             compiled.warnings = binder.warnings.take();
-            compiled.loader = binder.take_loader();
-            compiled.extras = binder.take_extras();
-            compiled.extras.shares_sources = compiled.extras.is_evaluation && self.evaluates_with_locks();
+            compiled.variable_copies = binder.take_variable_copies();
+            compiled.time_limit = parsed.time_limit;
+            compiled.has_variable_hints = !parsed.variable_hints.is_empty();
+            compiled.shares_sources = compiled.is_evaluation() && self.evaluates_with_locks();
             compiled.bound_at = binder.volatile.get().then_some(binder.now);
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });

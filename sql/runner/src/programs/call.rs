@@ -103,8 +103,7 @@ impl Runner {
         } else {
             let mut statement =
                 Compiled::from(call.arguments.clone()).with_program_tables(self.programs.tables.clone());
-            (statement.extras.is_evaluation, statement.extras.shares_sources) =
-                (true, self.evaluates_with_locks());
+            statement.shares_sources = self.evaluates_with_locks();
             Box::pin(self.run(&statement, context.parameters, &mut Output::new(&mut Collected::default())))
                 .await?;
         }

@@ -343,8 +343,8 @@ impl Runner {
         let cell = &invocation.loaded.bindings[number];
         if let Some(known) = cell.borrow_mut().as_mut().filter(|known| known.version == invocation.version)
             && (Rc::ptr_eq(&known.scope, &invocation.scope) || known.scope == invocation.scope)
-            && (!known.statement.extras.is_evaluation
-                || known.statement.extras.shares_sources == self.evaluates_with_locks())
+            && (!known.statement.is_evaluation()
+                || known.statement.shares_sources == self.evaluates_with_locks())
         {
             known.scope = invocation.scope.clone();
             return Ok(known.clone());

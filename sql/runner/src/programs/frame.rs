@@ -15,7 +15,7 @@ use twofold_sql_bind::{
     Transaction,
     information::programs::definer,
     program::{self, Program},
-    tree::{NewRows, Setting, Statement},
+    tree::{Explanation, NewRows, Setting, Statement},
 };
 use twofold_sql_exec::{Entered, statement::Compiled};
 use twofold_sql_syntax::program::{codes, condition::Caught};
@@ -273,7 +273,7 @@ impl Runner {
     fn reads_without_locks(&self, statement: &Compiled) -> bool {
         let level = self.transaction.level().unwrap_or_else(|| self.next_isolation());
         match &**statement {
-            Statement::Select(_) => !statement.extras.is_evaluation,
+            Statement::Select(_) => !statement.is_evaluation(),
             Statement::Update(_) => level.is_read_committed(),
             Statement::Insert(insert) => {
                 matches!(insert.source, NewRows::Select(_)) && level.is_read_committed()
@@ -289,7 +289,7 @@ impl Runner {
             self.programs.is_caller_unlocked = self.reads_without_locks(statement);
         }
         let is_query = match &**statement {
-            Statement::Select(_) | Statement::ExplainTree { .. } => true,
+            Statement::Select(_) | Statement::Explain(_, Explanation::Tree | Explanation::Analyzed) => true,
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => {
                 false
             }

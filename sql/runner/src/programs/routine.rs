@@ -207,12 +207,16 @@ impl Translator<'_> {
     }
 
     fn statement(&self, statement: &Compiled, callee: &mut Callees<'_>) -> Option<Instruction> {
-        let extras = &statement.extras;
+        let has_row_checks = match &**statement {
+            Statement::Insert(insert) => insert.table.row_checks.is_some(),
+            Statement::Update(update) => update.table.row_checks.is_some(),
+            _ => false,
+        };
         if statement.program_tables.is_some()
-            || extras.row_checks.is_some()
-            || extras.is_evaluation
+            || has_row_checks
+            || statement.is_evaluation()
             || matches!(&**statement, Statement::Insert(insert) if insert.ignores_updates)
-            || extras.has_variable_hints
+            || statement.has_variable_hints
         {
             return None;
         }
@@ -306,7 +310,7 @@ fn statement_on(table: &BoundTable, kind: OperationKind) -> Option<RowStatement>
 }
 
 fn selected(select: &Select) -> Option<ByKey<'_>> {
-    let ([source], Delivery::Assign(settings)) = (&select.from.sources[..], &select.delivery) else {
+    let ([source], Delivery::Assign { settings, .. }) = (&select.from.sources[..], &select.delivery) else {
         return None;
     };
     let Rows::Table(table) = &source.rows else { return None };

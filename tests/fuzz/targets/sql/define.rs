@@ -33,8 +33,7 @@ impl Database {
                     self.statement(&insert, &[], session)?;
                 }
             }
-            Define::Alter(alteration) => {
-                let mut alteration = alteration.decoded();
+            Define::Alter(mut alteration) => {
                 settle_default(&mut alteration.new, session.database_collation);
                 alteration.plan_constraints(Scope { session, tables: &tables })?;
                 alteration.choose_method()?;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use twofold_proto::random::Random;
-use twofold_redis::{resp::Reply, value::Type};
+use twofold_redis::{resp::Reply, value::KeyType};
 
 use super::oracle::{Key, element};
 
@@ -39,16 +39,16 @@ fn member(number: i64) -> String {
 }
 
 /// No two members have the same score, so their order does not depend on their names.
-fn value_of(kind: Type, member: i64, value: i64) -> i64 {
+fn value_of(kind: KeyType, member: i64, value: i64) -> i64 {
     match kind {
-        Type::Set => 0,
-        Type::SortedSet => (value + member * 7) % 10 * MEMBERS + member,
+        KeyType::Set => 0,
+        KeyType::SortedSet => (value + member * 7) % 10 * MEMBERS + member,
         _ => value,
     }
 }
 
 impl Verb {
-    pub fn generate(kind: Type, other: Key, random: &mut Random) -> Verb {
+    pub fn generate(kind: KeyType, other: Key, random: &mut Random) -> Verb {
         let first = random.below(MEMBERS as u64) as i64;
         let range = first..MEMBERS.min(first + *random.pick(&[1, 2, 10, 60]));
         match (kind, random.below(16)) {
@@ -56,9 +56,9 @@ impl Verb {
             (_, 5..8) => Verb::Remove(range),
             (_, 8) => Verb::Count,
             (_, 9..12) => Verb::List,
-            (Type::Hash, _) => Verb::Increment(first % 4),
+            (KeyType::Hash, _) => Verb::Increment(first % 4),
             (_, 12) => Verb::Merge(other),
-            (Type::Set, _) => Verb::Move(first, other),
+            (KeyType::Set, _) => Verb::Move(first, other),
             (_, 13) => Verb::Trim(*random.pick(&[1, 20])),
             _ => Verb::Rank(first),
         }
@@ -69,31 +69,31 @@ impl Verb {
     }
 
     /// The command's name and arguments.
-    pub fn words(&self, kind: Type, key: Key, name: impl Fn(Key) -> String) -> Vec<String> {
+    pub fn words(&self, kind: KeyType, key: Key, name: impl Fn(Key) -> String) -> Vec<String> {
         let by_kind = |[hash, set, sorted]: [&'static str; 3]| match kind {
-            Type::Hash => hash,
-            Type::Set => set,
+            KeyType::Hash => hash,
+            KeyType::Set => set,
             _ => sorted,
         };
         let names = |members: Range<i64>| members.map(member).collect::<Vec<_>>().join(" ");
         let (command, arguments) = match *self {
             Verb::Put(ref members, value) => {
                 let entry = |number| match kind {
-                    Type::Hash => format!("{} {value}", member(number)),
-                    Type::Set => member(number),
+                    KeyType::Hash => format!("{} {value}", member(number)),
+                    KeyType::Set => member(number),
                     _ => format!("{} {}", value_of(kind, number, value), member(number)),
                 };
                 (by_kind(["HSET", "SADD", "ZADD"]), members.clone().map(entry).collect::<Vec<_>>().join(" "))
             }
             Verb::Remove(ref members) => (by_kind(["HDEL", "SREM", "ZREM"]), names(members.clone())),
             Verb::Count => (by_kind(["HLEN", "SCARD", "ZCARD"]), String::new()),
-            Verb::List if kind == Type::SortedSet => ("ZRANGE", "0 -1".into()),
-            Verb::List => (if kind == Type::Hash { "HMGET" } else { "SMISMEMBER" }, names(0..MEMBERS)),
+            Verb::List if kind == KeyType::SortedSet => ("ZRANGE", "0 -1".into()),
+            Verb::List => (if kind == KeyType::Hash { "HMGET" } else { "SMISMEMBER" }, names(0..MEMBERS)),
             Verb::Increment(number) => ("HINCRBY", format!("{} 1", member(number))),
             Verb::Trim(count) => ("ZREMRANGEBYRANK", format!("0 {}", count - 1)),
             Verb::Rank(number) => ("ZRANK", member(number)),
             Verb::Move(number, to) => ("SMOVE", format!("{} {}", name(to), member(number))),
-            Verb::Merge(other) if kind == Type::Set => {
+            Verb::Merge(other) if kind == KeyType::Set => {
                 ("SUNIONSTORE", format!("{} {}", name(key), name(other)))
             }
             Verb::Merge(other) => ("ZUNIONSTORE", format!("2 {} {} AGGREGATE MAX", name(key), name(other))),
@@ -110,7 +110,7 @@ impl Verb {
     }
 
     /// Applies it to the members of its key and of its second key.
-    pub fn apply(&self, kind: Type, members: &mut Members, other: &mut Members) -> Reply {
+    pub fn apply(&self, kind: KeyType, members: &mut Members, other: &mut Members) -> Reply {
         let count = |count: usize| Reply::Integer(count as i64);
         let optional = |number: Option<i64>| number.map_or(Reply::Null, Reply::Integer);
         let ranked = |members: &Members| {
@@ -130,8 +130,10 @@ impl Verb {
             }
             Verb::Count => count(members.len()),
             Verb::List => Reply::Array(match kind {
-                Type::Hash => (0..MEMBERS).map(|number| optional(members.get(&number).copied())).collect(),
-                Type::Set => (0..MEMBERS).map(|number| count(members.contains_key(&number).into())).collect(),
+                KeyType::Hash => (0..MEMBERS).map(|number| optional(members.get(&number).copied())).collect(),
+                KeyType::Set => {
+                    (0..MEMBERS).map(|number| count(members.contains_key(&number).into())).collect()
+                }
                 _ => ranked(members).map(Reply::Integer).collect(),
             }),
             Verb::Increment(number) => {

@@ -10,7 +10,7 @@ use twofold_proto::{
 use twofold_redis::{
     resp::{Output, Protocol, Reply},
     spec::Command,
-    value::Type,
+    value::KeyType,
 };
 use twofold_redis_engine::{Engine, Stop, Watch, keyspace};
 
@@ -333,7 +333,7 @@ impl Visit<'_> {
 
     async fn wait(&self, key: Key) {
         let (start, name) = (self.now(), key_name(self.group, key));
-        match self.engine.wait_for(self.db, name.as_bytes(), Type::List).await {
+        match self.engine.wait_for(self.db, name.as_bytes(), KeyType::List).await {
             Ok(true) => self.shared.mark("a wait found its list"),
             Ok(false) => {
                 self.shared.mark("a wait for a list timed out");

@@ -22,7 +22,7 @@ pub(crate) use cache::MEMORY as CACHE_MEMORY;
 pub(crate) use port::TOKENS;
 use twofold_cluster_client::request::Answer;
 use twofold_proto::{random::Random, time::Duration};
-use twofold_redis::value::Type;
+use twofold_redis::value::KeyType;
 use twofold_redis_engine::{Engine, Pending};
 
 use self::{
@@ -56,7 +56,7 @@ pub enum Style {
     /// Use lists in a second database, which one of them flushes.
     Flushed,
     /// Change, read, merge, rename and copy hashes, sets or sorted sets.
-    Collection(Type),
+    Collection(KeyType),
     /// Write more lists than fit in memory to a cache database. These connections share no keys.
     Cached,
     /// Add to streams, and read, acknowledge and claim their entries in a consumer group. Also let hash fields expire.
@@ -70,8 +70,11 @@ impl Style {
     pub const BASIC: [Style; 6] =
         [Style::Counters, Style::Quiet, Style::Watched, Style::Queues, Style::Paged, Style::Flushed];
     /// The styles that use the other types.
-    pub const COLLECTIONS: [Style; 3] =
-        [Style::Collection(Type::Hash), Style::Collection(Type::Set), Style::Collection(Type::SortedSet)];
+    pub const COLLECTIONS: [Style; 3] = [
+        Style::Collection(KeyType::Hash),
+        Style::Collection(KeyType::Set),
+        Style::Collection(KeyType::SortedSet),
+    ];
 
     fn db(self) -> u8 {
         u8::from(self == Style::Flushed)

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
-use twofold_redis::{resp::Reply, value::Type};
+use twofold_redis::{resp::Reply, value::KeyType};
 
 use super::{
     collections::{Members, Verb},
@@ -35,7 +35,7 @@ pub enum Call {
     Copy(Key, Key),
     Flush,
     /// A command on a hash, a set or a sorted set.
-    Collection(Type, Key, Verb),
+    Collection(KeyType, Key, Verb),
     Stream(Key, streams::Verb),
     /// The [script](super::scripts), with the number that it pushes.
     Script(i64),
@@ -142,7 +142,7 @@ pub const ERRORS: [&str; 4] = [WRONG_TYPE, NO_KEY, NO_GROUP, GROUP_EXISTS];
 enum Value {
     Number(i64),
     List(Rc<[i64]>),
-    Collection(Type, Rc<Members>),
+    Collection(KeyType, Rc<Members>),
     Stream(Rc<Stream>),
 }
 
@@ -264,7 +264,7 @@ impl State {
         }
     }
 
-    fn members(&self, kind: Type, key: Key) -> Result<Rc<Members>, &'static str> {
+    fn members(&self, kind: KeyType, key: Key) -> Result<Rc<Members>, &'static str> {
         match &self.values[key] {
             None => Ok(Rc::default()),
             Some(Value::Collection(found, members)) if *found == kind => Ok(members.clone()),

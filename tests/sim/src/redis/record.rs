@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::time::Duration;
-use twofold_redis::value::Type;
+use twofold_redis::value::KeyType;
 
 use super::{
     CONNECTIONS, Style,
@@ -110,8 +110,8 @@ impl Record {
             };
             *self.marks.entry(mark).or_default() += 1;
             let kind = match group.style {
-                Style::Collection(Type::Hash) => "a history of hashes was checked",
-                Style::Collection(Type::Set) => "a history of sets was checked",
+                Style::Collection(KeyType::Hash) => "a history of hashes was checked",
+                Style::Collection(KeyType::Set) => "a history of sets was checked",
                 Style::Collection(_) => "a history of sorted sets was checked",
                 Style::Streams => "a history of consumer groups was checked",
                 Style::Scripts => "a history of scripts was checked",
