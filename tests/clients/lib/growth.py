@@ -69,6 +69,8 @@ def test_work_grows_with_the_request():
         for name, request in chosen[: int(os.environ.get("REQUESTS", len(chosen)))]:
             # Redis commands with few keys, or of less than 8 KiB together, take a shorter path.
             count = source.randrange(60, 100) * (8 if name in COMMANDS else 1)
+            # Fewer of these run on the data node, whose instructions are not counted.
+            count = max(count, 2500) if "MULTI;«HSET a " in name or "BITFIELD" in name else count
             small, large = instructions(request, count), instructions(request, 10 * count)
             print(f"{small:11,} {large / small:5.1f} {name}", file=sys.stderr)
             excesses += [(name, count, small, large)] if large > GROWTH_MAX * small else []

@@ -93,7 +93,8 @@ def measure(twofold: Server, mysql: Server, statements: list[Statement]) -> Iter
         if measurement.difference and (equivalent := statement.with_sorted_ties()):
             expected = replace(measurement.mysql, result=theirs.run(equivalent).result)
             measurement = replace(measurement, mysql=expected)
-        if measurement.is_cliff and not measurement.difference:
-            # The count may include a new sample for the optimizer's statistics, which a second run does not need.
-            measurement = replace(measurement, twofold=ours.run(statement))
+        # The count may include new samples for the optimizer's statistics, which later runs do not need.
+        for _ in range(2):
+            if measurement.is_cliff and not measurement.difference:
+                measurement = replace(measurement, twofold=ours.run(statement))
         yield measurement

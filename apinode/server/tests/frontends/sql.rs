@@ -538,8 +538,9 @@ fn what_the_cluster_says_has_numbers_that_drivers_know() {
         assert_eq!(client.query("SELECT * FROM t WHERE id = 1").number(), number);
         scan_faults.lock().unwrap().push(Error::new(code, "x"));
         assert_eq!(client.query("SELECT * FROM t").number(), number, "after the columns");
+        // This also waits for the failed scan's request to the other worker, which could use up the next fault.
+        assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "0");
     }
-    assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "0");
     // Only an autocommit statement is repeated after a deadlock.
     for (begin, number) in [("BEGIN", 1213), ("COMMIT", 0)] {
         client.done(begin);

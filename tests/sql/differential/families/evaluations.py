@@ -37,18 +37,21 @@ SHARED_READERS = {
 
 
 # MySQL merges a plain query into these readers, and calls the function for each use of `n`.
-MERGING_READERS = ("once", "twice in a row", "filter", "join", "union", "subquery")
+MERGING_READERS = ("once", "twice in a row", "filter", "join", "union")
 
 
 def generate(rng):
     function = "CREATE FUNCTION tick() RETURNS INT NO SQL BEGIN SET @calls = @calls + 1; RETURN @calls; END"
-    yield NO_REWRITES
     yield Setup([*table("e", "id INT PRIMARY KEY, k INT, v INT, KEY (k)", ROWS), "DROP FUNCTION IF EXISTS tick", function])
     while True:
         (shape, source), is_common = rng.choice(list(SOURCES.items())), rng.random() < 0.6
         use, reader = rng.choice(list((READERS | SHARED_READERS if is_common else READERS).items()))
-        # Without a LIMIT, the number of calls in the other readers depends on the join order.
-        source += "" if use in MERGING_READERS and rng.random() < 0.5 else " LIMIT 99"
+        # Without a LIMIT, the number or the order of the calls in the other readers depends on the plan.
+        is_merged = use in MERGING_READERS and rng.random() < 0.5
+        source += "" if is_merged else " LIMIT 99"
+        yield NO_REWRITES
+        if is_merged:
+            yield Setup(["SET optimizer_switch = 'derived_merge=on'"], mysql_only=True)
         text = f"WITH c AS ({source}) {reader.format('c')}" if is_common else reader.format(f"({source})")
         writes = not reader.startswith("SELECT")
         yield Setup(["SET @calls = 0", *refill("e", ROWS)])
