@@ -18,9 +18,13 @@ const PARSER_ERRORS: &[u16] = &[
 ];
 
 fn is_from_parser(parsed: &Parsed, error: &SqlError) -> bool {
+    let columns = defined_columns(parsed);
+    // The only types in a query are those of JSON_TABLE.
+    let has_only_query = columns.is_empty() && !matches!(parsed.statement, Syntax::Alter(_));
     // The limit of CHAR is fixed, whereas that of VARCHAR depends on the table's character set.
     PARSER_ERRORS.contains(&error.number())
-        || defined_columns(parsed).into_iter().any(|column| {
+        || error.code == codes::COLUMN_TOO_LONG && has_only_query
+        || columns.into_iter().any(|column| {
             error.code == codes::COLUMN_TOO_LONG && column.type_name.exceeds_fixed_length()
                 || has_misplaced_default(column) && *error == invalid_default(&column.name)
         })

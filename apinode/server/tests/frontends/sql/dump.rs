@@ -25,7 +25,7 @@ const TABLES: [&str; 10] = [
     "INSERT INTO counted VALUES (0, 1), (7, 2)",
     "CREATE TABLE `odd ``name` (`a b` INT, c INT, PRIMARY KEY (c, `a b`))",
     "CREATE TABLE many (a INT PRIMARY KEY, b INT)",
-    "CREATE VIEW seen (k, text) AS SELECT id, CONCAT(s, 'ä */') FROM kinds WHERE id < 3",
+    "CREATE DEFINER = root@localhost VIEW seen (k, text) AS SELECT id, CONCAT(s, 'ä */') FROM kinds WHERE id < 3",
     "CREATE SQL SECURITY INVOKER VIEW a_view_of_it AS SELECT * FROM seen JOIN counted ON n = k",
 ];
 
