@@ -347,10 +347,12 @@ pub fn check_row<'a>(
     let folds = |&column: &u16| !schema.column(column).collation.is_binary();
     if schema.primary_key.iter().any(folds) {
         for (position, &column) in schema.primary_key.iter().enumerate().filter(|(_, column)| folds(column)) {
-            let collation = schema.column(column).collation;
             let (in_key, text) = (key_column(schema, key, position)?, row.get(column)?);
-            if !matches!(text, ValueRef::Text(text) if in_key.as_bytes() == Some(&collation.sort_key(&text)))
-            {
+            let mut sort_key = Vec::new();
+            if let ValueRef::Text(text) = &text {
+                schema.column(column).put_sort_key(text, &mut sort_key);
+            }
+            if !matches!(text, ValueRef::Text(_)) || in_key.as_bytes() != Some(&sort_key) {
                 return Err(Refusal::of_column(column)(ResultCode::Malformed));
             }
         }

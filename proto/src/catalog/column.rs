@@ -11,6 +11,9 @@ use crate::{
     search::vector,
 };
 
+/// The stored forms of [`ColumnDef::invalid_member`]. The first equals `''` in the collations that pad, and the second in those of Unicode 9.0.0.
+const INVALID_MEMBERS: [&str; 2] = [" ", "\u{1f}"];
+
 /// A generated column's definition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Generated {
@@ -92,6 +95,22 @@ impl ColumnDef {
     /// The members of an ENUM or SET. Other types have none.
     pub fn members(&self) -> &[String] {
         self.declared_type.members()
+    }
+
+    /// What an ENUM stores for position 0 if the empty string is one of its members.
+    pub fn invalid_member(&self) -> Option<&'static str> {
+        let is_taken = matches!(&self.declared_type, DeclaredType::Enum(members) if members.iter().any(String::is_empty));
+        is_taken.then(|| INVALID_MEMBERS[usize::from(self.collation.is_unicode_9())])
+    }
+
+    /// Appends the bytes by which keys and indexes order a text. An [invalid member](ColumnDef::invalid_member) follows `''`.
+    #[inline]
+    pub(crate) fn put_sort_key(&self, text: &str, out: &mut Vec<u8>) {
+        self.collation.put_sort_key(text, out);
+        if text.len() == 1 && self.invalid_member() == Some(text) {
+            // No text has these weights.
+            out.extend([0, 0xff]);
+        }
     }
 
     /// The `n` of a `VECTOR(n)` column.

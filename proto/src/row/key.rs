@@ -156,7 +156,7 @@ pub(crate) fn encode_value(column: &ColumnDef, value: &ValueRef<'_>, raw: bool, 
     let Some(width) = column_type.width() else {
         let start = out.len();
         match value {
-            ValueRef::Text(text) if !column.collation.is_binary() => column.collation.put_sort_key(text, out),
+            ValueRef::Text(text) if !column.collation.is_binary() => column.put_sort_key(text, out),
             _ => out.extend_from_slice(
                 value
                     .as_bytes()

@@ -30,7 +30,7 @@ use twofold_sql_bind::{
     tree::{BoundTable, Conflict, Insert},
 };
 use twofold_sql_plan::{
-    access_path::{Held, held},
+    access_path::{Held, stored_as},
     tally::Effect,
 };
 
@@ -95,11 +95,12 @@ pub(super) fn named(result: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
 pub(super) fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Option<Vec<u8>> {
     let index = &table.schema.indexes[index];
     let mut entry = Vec::new();
-    let values =
-        index.columns.iter().map(|&column| match held(table, column.into(), &row[usize::from(column)]) {
+    let values = index.columns.iter().map(|&column| {
+        match stored_as(table, column.into(), &row[usize::from(column)]) {
             Held::Value(value) => Some(value),
             Held::Nothing | Held::Several => None,
-        });
+        }
+    });
     let values: Vec<Value> = values.collect::<Option<_>>()?;
     encode_entry_key(&table.schema, index, values, &mut entry).ok().filter(|has| *has)?;
     Some(entry)

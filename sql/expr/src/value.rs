@@ -47,9 +47,6 @@ pub enum Datum {
     Json(String, Box<str>),
 }
 
-/// The stored forms of [`Datum::invalid_member`]. The first equals `''` in the collations that pad, and the second in those of Unicode 9.0.0.
-pub(crate) const STORED_INVALID_MEMBERS: [&str; 2] = [" ", "\u{1f}"];
-
 /// Whether this text is [`Datum::invalid_member`] if an ENUM column stores it.
 #[inline]
 pub fn is_stored_invalid_member(text: &[u8]) -> bool {

@@ -317,6 +317,22 @@ pub(super) fn values_of(
 
 /// What a column holds that is equal to this value.
 pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
+    let definition = table.schema.column(column);
+    match stored_as(table, column, datum) {
+        // An ENUM's position 0 equals its member `''`, but has another key.
+        Held::Value(ValueRef::Text(text))
+            if definition.invalid_member().is_some_and(|invalid| {
+                text.is_empty() || definition.collation.compare(&text, invalid).is_eq()
+            }) =>
+        {
+            Held::Several
+        }
+        other => other,
+    }
+}
+
+/// Like [`held`], for a value that was read from that column.
+pub fn stored_as(table: &BoundTable, column: usize, datum: &Datum) -> Held {
     let number = |value: Option<i128>| match value {
         Some(value) => match (i64::try_from(value), u64::try_from(value)) {
             (Ok(value), _) => Held::Value(ValueRef::Int(value)),
@@ -347,6 +363,11 @@ pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
     let kept_as_bool = column_type == ColumnType::Bool;
     match (table.sql_type(column), datum) {
         _ if kept_as_bool => Held::Several,
+        _ if datum.is_invalid_member()
+            && let Some(text) = table.schema.column(column).invalid_member() =>
+        {
+            Held::Value(text.to_owned().into())
+        }
         (sql_type, Datum::Int(_) | Datum::UInt(_)) if sql_type.is_integer() => number(datum.to_i128()),
         (SqlType::Time(_), Datum::Time(span)) => Held::Value(ValueRef::Int(*span)),
         (SqlType::Time(_), Datum::Text(text) | Datum::Json(text, _)) => {

@@ -18,7 +18,7 @@ use crate::{
     sql_mode::SqlMode,
     temporal,
     types::SqlType,
-    value::{Datum, STORED_INVALID_MEMBERS, double_text_within, split_number},
+    value::{Datum, double_text_within, split_number},
     wide::Wide,
 };
 
@@ -125,10 +125,7 @@ pub fn implicit_value(
 
 /// What an ENUM stores for position 0. That is the empty string, unless a member is.
 pub(crate) fn invalid_member(column: &ColumnDef) -> Value {
-    let is_taken =
-        matches!(&column.declared_type, DeclaredType::Enum(members) if members.iter().any(String::is_empty));
-    let text = STORED_INVALID_MEMBERS[usize::from(column.collation.is_unicode_9())];
-    let stored = column.column_type.fit(text.to_owned().into()).ok().filter(|_| is_taken);
+    let stored = column.invalid_member().and_then(|text| column.column_type.fit(text.to_owned().into()).ok());
     stored.unwrap_or_else(|| String::new().into())
 }
 
