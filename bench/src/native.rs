@@ -7,7 +7,7 @@ use twofold_client::embed::{self, Thread, Workload};
 use twofold_client_driver::find::Found;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
-    catalog::schema::{Schema, Table},
+    catalog::{Table, schema::Schema},
     config::Address,
     error::ErrorCode,
     message::{Catalog, CatalogChange},
@@ -155,10 +155,10 @@ fn change<M>(thread: &Thread<M>, request: Request, allowed: Option<ErrorCode>) -
 pub fn create_anew<M>(thread: &Thread<M>, table: Table) -> Result<u64, Failure> {
     change(
         thread,
-        Request::Change(CatalogChange::DropTable(table.name.clone())),
+        Request::Change(CatalogChange::DropTable(table.name.clone()).into()),
         Some(ErrorCode::NoSuchTable),
     )?;
-    change(thread, Request::Change(CatalogChange::CreateTable(table)), None)
+    change(thread, Request::Change(CatalogChange::CreateTable(table).into()), None)
 }
 
 /// The schema of a table of this name.

@@ -30,7 +30,7 @@ use twofold_cluster_client::{
 use twofold_proto::{
     Durability,
     access::{Grant, Right},
-    catalog::{redefine::Redefinition, schema::Column},
+    catalog::{Column, redefine::Redefinition},
     error::ErrorCode,
     format::ClusterVersion,
     ids::{Endpoint, NodeId, TableSet, WorkerId},
@@ -502,7 +502,7 @@ impl Cluster {
     /// [`ErrorCode::NoSuchTable`]; [`ErrorCode::NotSupported`] for a cache table;
     /// [`ErrorCode::TableChanged`] during another change of the table's definition.
     pub async fn move_to_disk(&self, table: &str) -> Result<Table, Error> {
-        let pages = self.table(table)?.schema().def().redis_pages().and_then(|name| self.table(&name).ok());
+        let pages = self.table(table)?.schema().redis_pages().and_then(|name| self.table(&name).ok());
         let convert = |table: Table| {
             let old = table.definition();
             (!table.schema().is_on_disk()).then(|| Redefinition {
@@ -527,7 +527,7 @@ impl Cluster {
     }
 
     async fn change(&self, change: CatalogChange) -> Result<(), Error> {
-        match self.handle().submit(Request::Change(change)).await {
+        match self.handle().submit(Request::Change(change.into())).await {
             Answer::Catalog(version) => {
                 self.shared.tables.wait_for(version).await;
                 Ok(())

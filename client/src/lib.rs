@@ -81,10 +81,7 @@ pub use twofold_client_derive::Record;
 pub use twofold_cluster_client::request::Isolation;
 pub use twofold_proto::{
     Durability,
-    catalog::{
-        disk_table::Storage,
-        schema::{Column, ColumnType},
-    },
+    catalog::{Column, disk_table::Storage, schema::ColumnType},
     error::{ErrorClass, ErrorCode},
     ids::{Epoch, Version},
     operation::filter::Comparison,
@@ -95,5 +92,8 @@ pub use typed::TypedTable;
 
 /// The definition of a table, as [`Table::definition`] returns it.
 pub mod schema {
-    pub use twofold_proto::catalog::schema::{Column, ColumnType, Index, IndexState, Table};
+    pub use twofold_proto::catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, IndexState},
+    };
 }

@@ -12,10 +12,7 @@ use twofold_client_driver::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{
-        disk_table::Storage,
-        schema::{self, Column, Schema},
-    },
+    catalog::{self, Column, disk_table::Storage, schema::Schema},
     error::{self, ErrorCode},
     ids::Version,
     operation::{
@@ -35,7 +32,7 @@ pub struct Table(pub(crate) Arc<Schema>);
 
 impl Table {
     /// Its name, columns and keys.
-    pub fn definition(&self) -> &schema::Table {
+    pub fn definition(&self) -> &catalog::Table {
         self.0.table()
     }
 
@@ -183,7 +180,7 @@ impl NewTable {
         NewTable { durability: Some(durability), ..self }
     }
 
-    pub(crate) fn checked(self) -> Result<schema::Table, error::Error> {
+    pub(crate) fn checked(self) -> Result<catalog::Table, error::Error> {
         let NewTable {
             name,
             columns,
@@ -194,9 +191,8 @@ impl NewTable {
             storage,
             durability,
         } = self;
-        let table =
-            assemble::table(name, columns, &primary_key, &distribution_key, indexes)?.with_storage(storage);
-        let table = schema::Table { durability, ..table };
+        let table = assemble::table(name, columns, &primary_key, &distribution_key, indexes)?;
+        let table = catalog::Table { storage, durability, ..table };
         Ok(if fully_replicated { table.fully_replicated() } else { table })
     }
 }

@@ -4,7 +4,7 @@
 //! Every other field is converted through a [`ValueRef`].
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType},
+    catalog::{Column, schema::ColumnType},
     row::{
         RowRef,
         value::{Value, ValueRef},

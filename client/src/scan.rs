@@ -188,7 +188,7 @@ impl Rows {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType},
+        catalog::{Column, schema::ColumnType},
         row::value::Value,
     };
 

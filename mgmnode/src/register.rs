@@ -66,7 +66,8 @@ pub struct Origin {
 }
 
 /// An entry of Raft's log.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Proposal {
     /// What is to be done, if anything.
     #[cbor(n(0), decode_with = "twofold_proto::format::strict")]
@@ -80,8 +81,8 @@ pub struct Proposal {
 }
 
 /// A change of the register.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
-#[expect(clippy::large_enum_variant, reason = "commands are rare, and the variants are public")]
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub enum Command {
     /// What a management node's file says is the config from now on, but for what was set; void if it cannot follow the one before.
     #[n(0)]
@@ -247,7 +248,8 @@ impl Applied {
 }
 
 /// The state that the commands make.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Debug, Default, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Register {
     #[n(0)]
     config: Option<ClusterConfig>,
@@ -265,11 +267,9 @@ pub struct Register {
     log: EventLog,
     /// The recent changes of the catalog.
     #[cbor(n(6), default)]
-    #[serde(skip)]
     history: history::History,
     /// The highest version of any applied entry. A snapshot records it in its header. `None` before the first entry.
     #[cbor(skip)]
-    #[serde(skip)]
     version: Option<ClusterVersion>,
 }
 
@@ -586,7 +586,10 @@ pub(crate) fn first_table(view: ViewNumber) -> u32 {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Index, IndexState, Table},
+        catalog::{
+            Column, Index, Table,
+            schema::{ColumnType, IndexState},
+        },
         error::ErrorCode,
         ids::{IndexId, TableId},
         message::FailedBuild,

@@ -1,7 +1,7 @@
 //! Short notation for tests: `12b` is the life with incarnation 2 of node 12, `5 r1: 11a=up 12b=syncing` a view.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     config::{Address, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     ids::{Epoch, Incarnation, NodeId, ViewNumber},
     message::Life,

@@ -1,7 +1,7 @@
 //! When a commit is acknowledged.
 //!
 //! A *choice* is an `Option<Durability>`. The choice of a request or session wins, then that of the API node for the protocol, then
-//! [`TableDef::durability`](crate::catalog::TableDef::durability), then the cluster's:
+//! [`Table::durability`](crate::catalog::Table::durability), then the cluster's:
 //! [`Globals::durability`](crate::catalog::globals::Globals::durability) or else [`ClusterConfig::durability`](crate::config::ClusterConfig::durability).
 
 use std::{fmt, str::FromStr};

@@ -11,6 +11,7 @@
 //! No version 3 value begins with 0xff, so a reader needs no context. The header also spreads the cluster version:
 //! a node adopts the version of the Raft entry or catalog that it receives.
 
+pub(crate) mod definition;
 mod replay;
 pub mod v3;
 
@@ -18,8 +19,9 @@ use std::{any::type_name, fmt};
 
 use minicbor::{Decode, Decoder, Encode};
 
+use self::definition::Definition;
 use crate::{
-    catalog::{ColumnDef, TableDef, delta::CatalogDelta, schema::Table},
+    catalog::{Column, Table, delta::CatalogDelta},
     error::{Error, ErrorCode},
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
@@ -29,8 +31,9 @@ use crate::{
 const HEADER_MARK: u8 = 0xff;
 
 /// Selects the stored formats and messages that a cluster uses. It never decreases.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct ClusterVersion(pub u16);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
+#[cbor(transparent)]
+pub struct ClusterVersion(#[n(0)] pub u16);
 
 impl ClusterVersion {
     /// That of release 0.1.0, whose stored formats are the oldest that can be read.
@@ -63,8 +66,8 @@ impl ClusterVersion {
     }
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
-    pub fn objection_to_definition(self, table: &TableDef) -> Option<Error> {
-        let newer = table.feature_of_version_25().filter(|_| self < ClusterVersion::V25);
+    pub fn objection_to_definition(self, table: &Table) -> Option<Error> {
+        let newer = table.new_feature().filter(|_| self < ClusterVersion::V25);
         let (feature, since) =
             newer.map(|feature| (feature, 25)).or_else(|| replay::missing_feature(self.0, table))?;
         Some(self.unsupported(feature, ClusterVersion(since)))
@@ -91,31 +94,34 @@ impl ClusterVersion {
     }
 }
 
-impl TableDef {
-    fn feature_of_version_25(&self) -> Option<&'static str> {
+impl Table {
+    /// Names a feature that it uses and that requires cluster version 25.
+    pub(crate) fn new_feature(&self) -> Option<&'static str> {
         if self.durability.is_some() {
             return Some("a table's DURABILITY");
         }
-        let is_newer = |column: &ColumnDef| column.collation.since() == ClusterVersion::V25;
+        let is_newer = |column: &Column| column.collation.since() == ClusterVersion::V25;
         self.columns.iter().any(is_newer).then_some("the collation `utf8mb4_0900_ai_ci` without contractions")
     }
 }
 
 impl CatalogChange {
     fn feature_of_version_25(&self) -> Option<&'static str> {
-        let of_table = |table: &Table| TableDef::from_stored(table).feature_of_version_25();
         match self {
             CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
-                of_table(table)
+                table.new_feature()
             }
-            CatalogChange::Redefine { tables, .. } => tables.iter().find_map(|change| of_table(&change.new)),
+            CatalogChange::CreateIndex { index, .. } => index.feature_of_version_25(),
+            CatalogChange::Redefine { tables, .. } => {
+                tables.iter().find_map(|change| change.new.new_feature())
+            }
             // Every replica applies a patch, and an older one would ignore these options.
             CatalogChange::Patch(delta) if CatalogDelta::drops_of(self).is_none() => {
                 let delta = CatalogDelta::parse(delta).ok()?;
                 delta
                     .tables
                     .iter()
-                    .find_map(|entry| of_table(&entry.table))
+                    .find_map(|entry| entry.table.new_feature())
                     .or(delta.globals.map(|_| "SET GLOBAL"))
             }
             _ => None,
@@ -127,6 +133,12 @@ impl CatalogChange {
 impl Default for ClusterVersion {
     fn default() -> ClusterVersion {
         ClusterVersion::OLDEST
+    }
+}
+
+impl AsRef<ClusterVersion> for ClusterVersion {
+    fn as_ref(&self) -> &ClusterVersion {
+        self
     }
 }
 
@@ -178,9 +190,9 @@ impl From<FormatError> for Malformed {
 }
 
 /// A type with an encoding for every supported cluster version.
-pub trait Versioned: v3::Layout + Encode<()> + for<'b> Decode<'b, ()> {}
+pub trait Versioned: v3::Layout + Encode<ClusterVersion> + for<'b> Decode<'b, ClusterVersion> {}
 
-impl<T: v3::Layout + Encode<()> + for<'b> Decode<'b, ()>> Versioned for T {}
+impl<T: v3::Layout + Encode<ClusterVersion> + for<'b> Decode<'b, ClusterVersion>> Versioned for T {}
 
 /// Encodes `value` with the header of `version`.
 pub fn encode<T: Versioned>(version: ClusterVersion, value: &T) -> Vec<u8> {
@@ -205,10 +217,10 @@ pub(crate) fn put_header(version: ClusterVersion, out: &mut Vec<u8>) {
 ///
 /// # Panics
 /// Never: writing to a vector cannot fail.
-pub fn put_body<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
+pub fn put_body<T: Versioned>(mut version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
     match version {
         ClusterVersion::FIRST => value.write_v3(out),
-        _ => minicbor::encode(value, out).expect("writing to a vector cannot fail"),
+        _ => minicbor::encode_with(value, out, &mut version).expect("writing to a vector cannot fail"),
     }
 }
 
@@ -237,7 +249,7 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, FormatError> {
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_body<T: Versioned>(version: ClusterVersion, body: &[u8]) -> Result<T, FormatError> {
+pub fn decode_body<T: Versioned>(mut version: ClusterVersion, body: &[u8]) -> Result<T, FormatError> {
     if version.check()? == ClusterVersion::FIRST {
         let mut reader = Reader::new(body, type_name::<T>());
         let value = T::read_v3(&mut reader)?;
@@ -245,7 +257,7 @@ pub fn decode_body<T: Versioned>(version: ClusterVersion, body: &[u8]) -> Result
         return Ok(value);
     }
     let mut decoder = Decoder::new(body);
-    match decoder.decode() {
+    match decoder.decode_with(&mut version) {
         Ok(value) if decoder.position() == body.len() => Ok(value),
         _ => Err(Malformed(type_name::<T>()).into()),
     }

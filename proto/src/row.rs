@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A row has exactly one encoding, so equal rows have equal bytes. One that was written under an older version of
-//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::catalog::schema::Column::initial_value). It
+//! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::catalog::Column::initial_value). It
 //! keeps the values of the columns dropped since, which are skipped.
 
 mod accessor;

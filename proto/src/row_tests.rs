@@ -2,9 +2,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    catalog::schema::{
+    catalog::{
         Column, Table,
-        tests::{FOLDED, column, fitting_value},
+        schema::tests::{FOLDED, column, fitting_value},
     },
     ids::TableId,
     limits::ROW_BYTES_MAX,

@@ -99,7 +99,10 @@ impl<'a> From<StoredRow<'a>> for RawRow<'a> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Schema, Table},
+        catalog::{
+            Column, Table,
+            schema::{ColumnType, Schema},
+        },
         ids::{TableId, Version},
         operation::{Columns, Operation, evaluate::evaluate},
         row::{encode_row, value::Value},

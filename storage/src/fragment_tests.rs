@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     ids::{TableId, Version},
     row::{key::encode_key, value::Value},
     time::ClusterTime,

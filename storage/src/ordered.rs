@@ -12,7 +12,7 @@
 use std::{cell::Cell, collections::BTreeMap, ops::Bound, sync::Arc};
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     ids::{Epoch, PartitionId},
     row::{
         RowRef,

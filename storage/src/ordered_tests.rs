@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use proptest::prelude::*;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, IndexState, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, IndexState},
+    },
     ids::{Epoch, IndexId, TableId, Version},
     message::Image,
     operation::{BodyRef, Projection, result::ResultRef},

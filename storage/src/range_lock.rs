@@ -404,7 +404,7 @@ mod tests {
     use std::ops::Bound;
 
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Index, Table},
+        catalog::{Column, Index, Table, schema::ColumnType},
         ids::TransactionId,
         row::{encode_row, value::ValueRef},
     };

@@ -391,7 +391,10 @@ impl Total {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Schema, Table},
+        catalog::{
+            Column, Table,
+            schema::{ColumnType, Schema},
+        },
         ids::{TableId, Version},
         operation::aggregate::Aggregates,
         row::{collation::Collation, encode_row, value::Value},

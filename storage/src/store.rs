@@ -906,7 +906,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Table},
+        catalog::{Column, Table, schema::ColumnType},
         ids::Epoch,
         operation::{BodyRef, Projection, result::ResultCode},
         row::{encode_row, value::ValueRef},

@@ -12,7 +12,7 @@ pub async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> u64 {
 
 /// Like [`count`] for the Redis databases, and the number of their keys that have expired.
 pub async fn count_keys(handle: &Handle) -> (u64, u64) {
-    let caches = cache_tables(handle, |schema| schema.def().purpose.is_redis());
+    let caches = cache_tables(handle, |schema| schema.purpose.is_redis());
     // The inspection also refreshes the number of expired keys, so it is needed even without cache tables.
     (inspect(handle, &caches).await, handle.expired_keys())
 }

@@ -10,7 +10,10 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     limits::ROW_BYTES_MAX,

@@ -128,7 +128,7 @@ impl CounterHost for Counting {
             if let Ok(schema) = self.handle.tables().newest().table(COUNTERS_TABLE) {
                 return Ok(schema.clone());
             }
-            match self.handle.submit(Request::Change(CatalogChange::CreateTable(definition()))).await {
+            match self.handle.submit(Request::Change(CatalogChange::CreateTable(definition()).into())).await {
                 Answer::Catalog(version) => drop(self.handle.tables().wait_for(version).await),
                 // Another request has created it, and that catalog is on its way.
                 Answer::Failed(failure) if failure.error.code == ErrorCode::TableExists => {

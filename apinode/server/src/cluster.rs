@@ -22,7 +22,7 @@ pub async fn prepare(handle: &Handle) -> CatalogVersion {
             return known.version;
         }
         if known.is_known() {
-            match handle.submit(Request::Change(CatalogChange::CreateTable(item::table()))).await {
+            match handle.submit(Request::Change(CatalogChange::CreateTable(item::table()).into())).await {
                 Answer::Catalog(version) => {
                     handle.tables().wait_for(version).await;
                     continue;

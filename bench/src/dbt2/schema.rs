@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use twofold_client::NewTable;
 use twofold_expr::types::SqlType;
-use twofold_proto::catalog::ColumnDef;
+use twofold_proto::catalog::Column;
 
 /// Rows of a warehouse at full size.
 const CUSTOMERS: u64 = 3000;
@@ -320,8 +320,7 @@ impl Definition {
     pub fn new_table(&self, name: String) -> NewTable {
         let mut table = NewTable::new(name);
         for &(name, sql_type) in self.columns {
-            table = table
-                .column(ColumnDef { nullable: self.is_nullable(name), ..sql_type.column(name) }.to_stored());
+            table = table.column(Column { nullable: self.is_nullable(name), ..sql_type.column(name) });
         }
         table = table.primary_key(self.primary_key.iter().copied()).index("PRIMARY", []);
         if let Some(column) = self.placed_by() {

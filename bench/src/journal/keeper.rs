@@ -9,7 +9,10 @@ use std::{
 
 use twofold_proto::{
     Durability,
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     error::{ErrorClass, ErrorCode},
     failure::Failure,
     ids::TableId,

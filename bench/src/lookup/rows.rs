@@ -2,7 +2,10 @@
 
 use twofold_client::{Error, Operation, Outcome};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     ids::TableId,
     operation::{
         Assignment, Assignments, BodyRef, Change, LockMode, OperationKind, OperationRef, Projection,

@@ -11,9 +11,9 @@ use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Operations, RangeStep, Request, Results};
 use twofold_proto::{
     catalog::{
-        IndexDef, IndexMethod, TableDef,
+        Column, Index, IndexMethod, Table,
         global_index::{self, Equality},
-        schema::{Column, ColumnType, Index, Schema, Table},
+        schema::{ColumnType, Schema},
         unique::named_row,
     },
     ids::PartitionId,
@@ -45,9 +45,8 @@ fn definition() -> Table {
         vec![0],
     );
     table.indexes.push(Index::new("key", Vec::new()));
-    let mut table = TableDef::from_stored(&table);
-    table.indexes.push(IndexDef { method: IndexMethod::Global, ..Index::new("value", vec![1]).into() });
-    table.to_stored()
+    table.indexes.push(Index { method: IndexMethod::Global, ..Index::new("value", vec![1]) });
+    table
 }
 
 /// One client thread's access to the table.
@@ -149,7 +148,7 @@ pub fn run(size: &Size<'_>, load: Load) -> Measured {
     let handles = cluster.handles(size.clients());
     let first = handles[0].clone();
     let schema = cluster.block_on(async move {
-        first.submit(Request::Change(CatalogChange::CreateTable(definition()))).await;
+        first.submit(Request::Change(CatalogChange::CreateTable(definition()).into())).await;
         first.tables().newest().table(TABLE).expect("it was created").clone()
     });
     let entries =

@@ -11,7 +11,7 @@ use twofold_expr::{
 };
 use twofold_grpc::v1::{ColumnDefinition, ColumnType, TableDefinition, Value, value::Kind};
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType},
+    catalog::{Column, DeclaredType},
     row::value::ValueRef,
 };
 
@@ -88,7 +88,7 @@ pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
 }
 
 /// A column of a described table, with its type in SQL.
-fn declared(column: &ColumnDefinition) -> (ColumnDef, SqlType) {
+fn declared(column: &ColumnDefinition) -> (Column, SqlType) {
     use twofold_proto::catalog::schema::ColumnType as Stored;
     let stored = match column.r#type() {
         ColumnType::Date => Stored::Date,
@@ -99,7 +99,7 @@ fn declared(column: &ColumnDefinition) -> (ColumnDef, SqlType) {
         _ => Stored::I64,
     };
     let declared_type = DeclaredType::named(&column.sql_type);
-    let column = ColumnDef { declared_type, ..ColumnDef::new(&column.name, stored) };
+    let column = Column { declared_type, ..Column::new(&column.name, stored) };
     let sql_type = SqlType::of(&column);
     (column, sql_type)
 }
@@ -172,7 +172,7 @@ fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
 
 /// The stored form of a decimal, date or time.
 fn encoded(
-    column: &ColumnDef,
+    column: &Column,
     sql_type: SqlType,
     text: &str,
     zone: &TimeZone,

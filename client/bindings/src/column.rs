@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::{Datum, split_number},
 };
-use twofold_proto::catalog::{ColumnDef, schema::Schema};
+use twofold_proto::catalog::{self, schema::Schema};
 
 use crate::{Error, Result};
 
@@ -69,13 +69,13 @@ impl Value<'_> {
 /// A column of a table.
 #[derive(Clone, Debug)]
 pub struct Column {
-    pub(crate) stored: ColumnDef,
+    pub(crate) stored: catalog::Column,
     pub(crate) declared: Declared,
     has_normal_json: bool,
 }
 
 impl Column {
-    pub(crate) fn new(schema: &Schema, stored: &ColumnDef) -> Column {
+    pub(crate) fn new(schema: &Schema, stored: &catalog::Column) -> Column {
         let declared = Declared::of(stored);
         let has_normal_json = declared.sql_type == SqlType::Json && schema.has_normal_json();
         Column { stored: stored.clone(), declared, has_normal_json }

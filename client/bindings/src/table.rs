@@ -27,8 +27,7 @@ impl Table {
         // The catalog omits the default database.
         let stored = connection.live()?.cluster.table(name.strip_prefix("twofold.").unwrap_or(name))?;
         let schema = stored.schema();
-        let all: Vec<Column> =
-            schema.def().columns.iter().map(|column| Column::new(schema, column)).collect();
+        let all: Vec<Column> = schema.columns.iter().map(|column| Column::new(schema, column)).collect();
         let mut positions: Vec<usize> =
             assemble::columns(schema, columns)?.into_iter().map(usize::from).collect();
         if columns.is_empty() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use twofold_proto::{
-    catalog::{TableDef, constraint::split_name},
+    catalog::{Table, constraint::split_name},
     format::ClusterVersion,
     row::collation::Collation,
 };
@@ -17,13 +17,13 @@ use twofold_proto::{
 pub struct ContractingDatabases(OrdMap<Arc<str>, usize>);
 
 impl ContractingDatabases {
-    pub(crate) fn add(&mut self, table: &TableDef) {
+    pub(crate) fn add(&mut self, table: &Table) {
         if let Some(database) = database_of(table) {
             *self.0.entry(database.into()).or_insert(0) += 1;
         }
     }
 
-    pub(crate) fn remove(&mut self, table: &TableDef) {
+    pub(crate) fn remove(&mut self, table: &Table) {
         if let Some((database, tables)) = database_of(table).and_then(|name| self.0.remove_with_key(name))
             && tables > 1
         {
@@ -54,14 +54,14 @@ impl ContractingDatabases {
 }
 
 /// The database of a table that has such a column.
-fn database_of(table: &TableDef) -> Option<&str> {
+fn database_of(table: &Table) -> Option<&str> {
     let contracts = table.columns.iter().any(|column| column.collation == Collation::ContractingAiCi);
     contracts.then(|| split_name(&table.name).0)
 }
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::catalog::{ColumnDef, schema::ColumnType};
+    use twofold_proto::catalog::{Column, schema::ColumnType};
 
     use super::*;
 
@@ -69,8 +69,8 @@ mod tests {
     fn a_database_contracts_while_one_of_its_tables_does() {
         let (old, new) = (Collation::ContractingAiCi, Collation::AiCi);
         let table = |name: &str, collation| {
-            let column = ColumnDef { collation, ..ColumnDef::new("k", ColumnType::Text { max_chars: 9 }) };
-            TableDef::new(name, vec![column], vec![0])
+            let column = Column { collation, ..Column::new("k", ColumnType::Text { max_chars: 9 }) };
+            Table::new(name, vec![column], vec![0])
         };
         let used = |databases: &ContractingDatabases| {
             [Some("a"), Some("b"), None].map(|name| databases.collation_in(ClusterVersion::V25, name, new))

@@ -260,7 +260,7 @@ pub enum Request {
     /// replaces them.
     AwaitSafe(Dependency),
     /// Change the catalog. [`Answer::Catalog`] or [`Answer::Failed`].
-    Change(CatalogChange),
+    Change(Box<CatalogChange>),
     /// What the client knows of the cluster, and what every worker tells of this. [`Answer::Inspected`] or [`Answer::Failed`].
     Inspect(Option<Subject>),
     /// Groups the partitions by their primary, for a query scan. [`Answer::Primaries`] or [`Answer::Failed`].

@@ -250,12 +250,7 @@ impl Tables {
             (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
                 && old.version >= present.oldest_version()
                 && old.columns.len() <= present.columns.len()
-                && old
-                    .def()
-                    .columns
-                    .iter()
-                    .zip(&present.def().columns)
-                    .all(|(old, new)| old.keeps_values_in(new))
+                && old.columns.iter().zip(&present.columns).all(|(old, new)| old.keeps_values_in(new))
         };
         ((first..present.id).contains(&old.id) && fits()).then_some(present)
     }

@@ -7,10 +7,7 @@ use twofold_cluster_client::{client::LARGE_REQUEST_BYTES_MAX, request::Operation
 use twofold_expr::domain;
 use twofold_expr::expression::json::without_false_decimals;
 use twofold_proto::{
-    catalog::{
-        DeclaredType, Purpose,
-        schema::{Column, Index, Schema, Table},
-    },
+    catalog::{Column, DeclaredType, Index, Purpose, Table, schema::Schema},
     error::{Error, ErrorCode, counted},
     failure::Failure,
     limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},

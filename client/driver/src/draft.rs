@@ -63,7 +63,7 @@ fn whole_row(schema: &Arc<Schema>, key: Vec<u8>) -> Result<Box<Assembly>, Error>
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Table},
+        catalog::{Column, Table, schema::ColumnType},
         ids::TableId,
         row::value::ValueRef,
     };

@@ -45,10 +45,6 @@ const WAITING_MAX: usize = 1024;
 
 /// What frontends hand to a thread's client.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all are requests, and a box would cost each an allocation"
-)]
 pub enum Submission {
     /// A request, and what takes its answer.
     Request(Request, Reply),

@@ -3,7 +3,10 @@
 use std::{ops::Range, sync::LazyLock};
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     operation::{LockMode, OPERATION_HEADER, Operation, OperationKind},
     placement::KeyHash,
 };
@@ -72,14 +75,14 @@ impl Unhashed {
 mod tests {
     use std::sync::Arc;
 
-    use twofold_proto::{catalog::ColumnDef, ids::TableId, row::value::ValueRef};
+    use twofold_proto::{catalog::Column, ids::TableId, row::value::ValueRef};
 
     use super::*;
     use crate::assemble::{self, Assembled, Assembly};
 
     #[test]
     fn a_request_is_the_same_as_with_keys_hashed_one_by_one() {
-        let spread = ColumnDef { is_spread: true, ..ColumnDef::new("a", ColumnType::U32) }.to_stored();
+        let spread = Column { is_spread: true, ..Column::new("a", ColumnType::U32) };
         let plain = Column::new("a", ColumnType::U32);
         let text = Column::new("b", ColumnType::Text { max_chars: 100 });
         let keys = [

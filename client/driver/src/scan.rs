@@ -14,7 +14,7 @@ use twofold_cluster_client::{
     scan::Ranges,
 };
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::{self, ErrorCode},
     failure::Failure,
     ids::{IndexId, PartitionId},

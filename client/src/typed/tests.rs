@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_client_driver::assemble::Assembled;
 use twofold_cluster_client::request::{Answer, Results};
 use twofold_proto::{
-    catalog::schema::{self, Schema},
+    catalog::{self, schema::Schema},
     ids::TableId,
     operation::{
         metadata_lock::NameCheck,
@@ -49,9 +49,10 @@ fn table(distribution_key: &[u16]) -> Table {
         Column::new("day", Date),
         Column { since: 2, default: Some(7u16.into()), ..Column::new("added", U16) },
     ];
-    let (table, distribution_key) = (schema::Table::new("t", columns, vec![0, 1]), distribution_key.to_vec());
+    let (table, distribution_key) =
+        (catalog::Table::new("t", columns, vec![0, 1]), distribution_key.to_vec());
     Table(Arc::new(
-        Schema::new(schema::Table { id: TableId(1), version: 2, distribution_key, ..table }).unwrap(),
+        Schema::new(catalog::Table { id: TableId(1), version: 2, distribution_key, ..table }).unwrap(),
     ))
 }
 
@@ -267,8 +268,8 @@ fn a_batch_of_integer_keys_is_like_its_single_reads() {
     let columns =
         [("region", I8), ("text", Text { max_chars: 5 }), ("id", U32), ("widened", I16), ("last", U64)];
     let table =
-        schema::Table::new("t", columns.map(|(name, kind)| Column::new(name, kind)).into(), vec![0, 2]);
-    let table = Table(Arc::new(Schema::new(schema::Table { id: TableId(1), ..table }).unwrap()));
+        catalog::Table::new("t", columns.map(|(name, kind)| Column::new(name, kind)).into(), vec![0, 2]);
+    let table = Table(Arc::new(Schema::new(catalog::Table { id: TableId(1), ..table }).unwrap()));
     let typed = table.typed::<Numbers>().unwrap();
     let record = |(region, id, widened): (i8, u64, i64)| Numbers {
         last: !id,

@@ -6,7 +6,10 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     config::{Address, ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
     ids::{Endpoint, Epoch, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber, WorkerId},

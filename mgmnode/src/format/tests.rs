@@ -4,7 +4,10 @@ use std::fmt::Debug;
 
 use minicbor::{Decode, Encode};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, IndexState, Table},
+    catalog::{
+        Column, DeclaredType, Index, Table, TableComment,
+        schema::{ColumnType, IndexState},
+    },
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
@@ -114,35 +117,30 @@ fn table() -> Table {
     ];
     let columns =
         integers.into_iter().chain(others).chain(strings).enumerate().map(|(i, column_type)| Column {
-            name: format!("c{i}"),
-            column_type,
             collation: collations[i % collations.len()],
             nullable: i % 2 == 0,
             default: values.get(i).cloned(),
             initial: values.get(i + 1).cloned(),
             since: 2,
-            declared: "d".into(),
+            declared_type: DeclaredType::named("d"),
             comment: "c".into(),
+            ..Column::new(format!("c{i}"), column_type)
         });
     let states = [S::Announced, S::DeleteOnly, S::Building { since: 6 }, S::Public, S::Withdrawn, S::Leaving];
     let indexes = (40..).zip(states).map(|(id, state)| Index {
         id: IndexId(id),
-        name: "i".into(),
-        columns: vec![3, 2],
         state,
         entries: (id == 40).then_some(TableId(50)),
+        ..Index::new("i", vec![3, 2])
     });
     Table {
         id: TableId(30),
-        name: "db.t".into(),
         version: 2,
-        columns: columns.collect(),
-        primary_key: vec![0, 1],
         distribution_key: vec![1],
         copies: Some(TableId(31)),
         indexes: indexes.collect(),
-        comment: "table".into(),
-        durability: None,
+        comment: TableComment::new("table"),
+        ..Table::new("db.t", columns.collect(), vec![0, 1])
     }
 }
 
@@ -232,6 +230,15 @@ fn version_3_is_written_exactly_as_release_0_1_0_wrote_it() {
         twofold_proto::format::encode(twofold_proto::format::ClusterVersion::FIRST, proposal)
     }));
     assert_eq!(written, recorded(V3));
+}
+
+#[test]
+fn schema_changes_keep_their_bytes_up_to_version_24() {
+    let all = proposals().into_iter().zip(recorded(V4).split_off(1));
+    for (proposal, old) in all.filter(|(it, _)| matches!(it.command, Some(Command::Catalog { .. }))) {
+        assert_eq!(format::encode(ClusterVersion::V24, &proposal)[3..], old[3..]);
+        assert_decodes(&format::encode(ClusterVersion::V25, &proposal), proposal);
+    }
 }
 
 #[test]

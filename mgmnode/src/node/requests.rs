@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     catalog::{
-        CatalogTable, Purpose,
-        redefine::Redefinition,
-        schema::{Index, IndexState, Table},
+        CatalogTable, Index, Purpose, Table, redefine::Redefinition, schema::IndexState,
         stored_program::ProgramChange,
     },
     config::{Address, NodeKind},
@@ -356,7 +354,7 @@ impl ManagementNode {
         let catalog = self.register.definitions();
         let waits = |index: &Index| !matches!(index.state, IndexState::Building { .. } | IndexState::Public);
         let is_to_come = |table: &CatalogTable| {
-            (table.newest_version() > table.version || table.indexes.iter().any(|index| waits(index)))
+            (table.newest_version() > table.version || table.indexes.iter().any(waits))
                 && !catalog.is_read_only(table)
         };
         if !catalog.changing_tables().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
@@ -374,10 +372,8 @@ impl ManagementNode {
     fn end_of_build(&self) -> Option<CatalogChange> {
         let (catalog, view) = (self.register.definitions(), self.register.view());
         let indexes = catalog.changing_tables().flat_map(|table| &table.indexes);
-        let unbuilt: Vec<&Index> = indexes
-            .filter(|index| !index.is_public() && !index.state.is_going())
-            .map(|index| &index.index)
-            .collect();
+        let unbuilt: Vec<&Index> =
+            indexes.filter(|index| !index.is_public() && !index.state.is_going()).collect();
         let newest = unbuilt.iter().max_by_key(|index| index.id)?;
         let end =
             |index: &Index, failure| CatalogChange::EndBuild { index: index.id, view: view.number, failure };
@@ -402,10 +398,7 @@ impl ManagementNode {
     /// have to know that writes are entered, whoever will be a primary.
     fn is_built(&self, index: &Index) -> bool {
         let IndexState::Building { since } = index.state else { return false };
-        let (view, mut tables) = (self.register.view(), self.register.definitions().changing_tables());
-        let has_entries = tables.any(|table| {
-            table.indexes.iter().any(|own| own.index == *index && own.entry_table_id().is_some())
-        });
+        let (view, has_entries) = (self.register.view(), index.entry_table_id().is_some());
         view.members.iter().all(|member| {
             let is_syncing = member.state == MemberState::Syncing;
             let Some(report) = self.report_of(member) else { return is_syncing && !has_entries };

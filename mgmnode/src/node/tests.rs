@@ -15,7 +15,7 @@ mod upgrade;
 mod voter_faults;
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType},
+    catalog::{Column, TableComment, schema::ColumnType},
     error::ErrorCode,
     format,
     ids::{Endpoint, NodeId, ViewNumber, WorkerId},
@@ -572,7 +572,8 @@ fn who_was_too_far_behind_to_be_told_is_told_once_it_reads_again() {
     }
     driver.paused.push(NodeId(21));
     for number in 0..32 {
-        let large = twofold_proto::catalog::schema::Table { comment: "c".repeat(3 << 20), ..table("t") };
+        let large =
+            twofold_proto::catalog::Table { comment: TableComment::new("c".repeat(3 << 20)), ..table("t") };
         driver.change(a, 2 * number, CatalogChange::CreateTable(large));
         driver.change(a, 2 * number + 1, CatalogChange::DropTable("t".into()));
         driver.run(10);

@@ -27,6 +27,12 @@ impl Register {
             self.catalog = before;
             return Err(error);
         }
+        if self.replays_before(25) {
+            // A later change names the definition that it replaces as its sender has decoded it.
+            for id in self.catalog.changed_tables(&before) {
+                self.catalog.edit(id, |entry| entry.table = entry.table.as_stored_at_version_24());
+            }
+        }
         if !self.replays_before(10) && self.catalog.version != before.version {
             self.history.record(&self.catalog.delta_to(&before));
             if self.catalog.identity == 0 {
@@ -89,7 +95,7 @@ impl Register {
         let after = &self.catalog;
         if is_by_user {
             check_writable(before, after)?;
-            let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.stored);
+            let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.table);
             if !self.replays_before(14) && settings(before) != settings(after) {
                 let text = format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
                 return Err(Error::new(ErrorCode::NotSupported, text));

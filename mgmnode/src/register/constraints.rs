@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     catalog::{
-        CatalogTable, TableDef,
+        CatalogTable, Index, Table,
         constraint::{Constraints, Revision, rename_columns},
-        schema::{Index, Table},
     },
     error::{Error, ErrorCode},
     ids::TableId,
@@ -27,7 +26,7 @@ impl Register {
         table: Table,
         constraints: Constraints,
     ) -> Result<u64, Error> {
-        constraints.check_for(&TableDef::from_stored(&table))?;
+        constraints.check_for(&table)?;
         let name = table.name.clone();
         let changed = self.create(table)?;
         self.store_constraints(self.named(&name)?.id, constraints)?;
@@ -59,8 +58,8 @@ impl Register {
     /// Gives `new`, which replaces `old`, its constraints.
     pub(super) fn revise_constraints(
         &mut self,
-        old: &TableDef,
-        new: &TableDef,
+        old: &Table,
+        new: &Table,
         revision: Revision,
     ) -> Result<(), Error> {
         if self.catalog.table_by_id(old.id).is_none_or(|table| table.constraints != revision.old) {
@@ -136,8 +135,9 @@ impl Register {
 mod tests {
 
     use twofold_proto::catalog::{
+        Column, Index,
         constraint::{ForeignKey, ReferentialAction},
-        schema::{Column, ColumnType, Index},
+        schema::ColumnType,
     };
 
     use super::*;

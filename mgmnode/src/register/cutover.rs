@@ -1,7 +1,7 @@
 //! The catalog changes that replace a table by its rebuilt copy. See `docs/internals/schema-changes.md`.
 
 use twofold_proto::{
-    catalog::TableDef,
+    catalog::Table,
     error::{Error, ErrorCode},
     ids::TableId,
     message::Swap,
@@ -40,13 +40,13 @@ impl Register {
         if self.catalog.closed.get(&old.id) != Some(&Some(shadow)) {
             return Err(changed_concurrently("the table was reopened"));
         }
-        if from.stored != old {
+        if from.table != old {
             return Err(changed_concurrently("another statement altered the table"));
         }
         if name != old.name && (self.catalog.table(&name).is_some() || self.catalog.view(&name).is_some()) {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
         }
-        let (before, renamed) = (from.def.clone(), TableDef { name, ..to.def.clone() });
+        let (before, renamed) = (from.table.clone(), Table { name, ..to.table.clone() });
         check(&renamed, self.applied_version())?;
         self.revise_constraints(&before, &renamed, constraints)?;
         self.follow_renames(&[(shadow, old.name, renamed.name.clone())]);
@@ -69,7 +69,7 @@ impl Register {
 #[cfg(test)]
 mod tests {
 
-    use twofold_proto::catalog::schema::Index;
+    use twofold_proto::catalog::Index;
 
     use super::*;
     use crate::testing::table;

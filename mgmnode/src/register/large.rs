@@ -27,7 +27,7 @@ impl Register {
 #[cfg(test)]
 mod tests {
 
-    use twofold_proto::catalog::schema::{Column, ColumnType, Table};
+    use twofold_proto::catalog::{Column, Table, schema::ColumnType};
 
     use super::*;
 

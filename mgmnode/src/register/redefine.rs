@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use twofold_proto::{
     catalog::{
-        IndexDef, TableDef,
+        Index, Table,
         redefine::{Redefinition, ViewRename},
-        schema::Index,
     },
     error::{Error, ErrorCode},
 };
@@ -30,7 +29,7 @@ impl Register {
             .map(|change| (change.old.id, change.old.name.clone(), change.new.name.clone()))
             .collect();
         for change in tables {
-            if self.catalog.table_by_id(change.old.id).is_none_or(|table| table.stored != change.old) {
+            if self.catalog.table_by_id(change.old.id).is_none_or(|table| table.table != change.old) {
                 return Err(changed(&change.old.name));
             }
             self.redefine_table(change)?;
@@ -56,14 +55,13 @@ impl Register {
     }
 
     fn redefine_table(&mut self, change: Redefinition) -> Result<(), Error> {
-        let (before, mut new) = (TableDef::from_stored(&change.old), TableDef::from_stored(&change.new));
+        let Redefinition { old: before, mut new, constraints } = change;
         let Some(mut old) = before.narrowed_for(&new).filter(|_| before.keeps_rows_in(&new)) else {
-            let text =
-                format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
+            let text = format!("table `{}`: the new definition does not fit the stored rows", before.name);
             return Err(Error::new(ErrorCode::BadTable, text));
         };
-        if old.version > change.old.version {
-            self.close_for_drop(&before, &new, change.constraints.is_some())?;
+        if old.version > before.version {
+            self.close_for_drop(&before, &new, constraints.is_some())?;
         }
         let wanted = std::mem::take(&mut new.indexes);
         let kept = |id| wanted.iter().find(|index| index.id == id);
@@ -76,8 +74,9 @@ impl Register {
         for index in &old.indexes {
             match kept(index.id) {
                 Some(kept) => {
-                    let index = Index { name: kept.name.clone(), ..index.index.clone() };
-                    table.indexes.push(IndexDef { index, ..kept.clone() });
+                    table
+                        .indexes
+                        .push(Index { name: kept.name.clone(), ..index.clone() }.with_options_of(kept));
                 }
                 // A withdrawn index keeps its options until it is gone.
                 None => table.indexes.push(index.clone()),
@@ -94,22 +93,17 @@ impl Register {
             table.indexes.push(index);
         }
         check(&table, self.applied_version())?;
-        change.constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
+        constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
         self.catalog.edit(table.id, |entry| {
             // Clients find the successor of a truncated table by its name.
             entry.first_id = entry.first_id.filter(|_| table.name == old.name);
-            entry.table = table.to_stored();
+            entry.table = table;
         });
         Ok(())
     }
 
     /// Closes a table that drops columns, so that no row lacks them before all data nodes know that.
-    fn close_for_drop(
-        &mut self,
-        old: &TableDef,
-        new: &TableDef,
-        revises_constraints: bool,
-    ) -> Result<(), Error> {
+    fn close_for_drop(&mut self, old: &Table, new: &Table, revises_constraints: bool) -> Result<(), Error> {
         if !revises_constraints {
             let text = format!("table `{}`: dropping a column must revise its constraints", old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
@@ -133,7 +127,8 @@ impl Register {
 mod tests {
     use twofold_proto::{
         catalog::{
-            schema::{Column, ColumnType, IndexState, Table},
+            Column, Table,
+            schema::{ColumnType, IndexState},
             sql_view::SqlView,
         },
         message::CatalogChange,
@@ -241,9 +236,7 @@ mod tests {
         let id = register.catalog().tables[0].id;
         register.add_parts(id).unwrap();
         let without = |at| {
-            let change = edit(&register, "t", |table| {
-                *table = TableDef::from_stored(table).without_columns(&[at]).unwrap().to_stored()
-            });
+            let change = edit(&register, "t", |table| *table = table.without_columns(&[at]).unwrap());
             let tables = vec![Redefinition { constraints: Some(Default::default()), ..change }];
             CatalogChange::Redefine { tables, views: Vec::new() }
         };

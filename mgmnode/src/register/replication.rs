@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use twofold_proto::{
     catalog::{
-        CatalogTable, Definitions, TableDef,
+        CatalogTable, Definitions, Table,
         delta::CatalogDelta,
         replication::{SITES_MAX, read_only},
-        schema::Table,
         sql_profile::refused_as_read_only,
     },
     error::{Error, ErrorCode},
@@ -31,9 +30,8 @@ impl Register {
         self.catalog.next_table =
             self.catalog.next_table.max(next_table).max(first_table(self.view().number));
         for entry in &delta.tables {
-            let table = TableDef::from_stored(&entry.table);
-            check(&table, self.applied_version())?;
-            entry.constraints.check_for(&table)?;
+            check(&entry.table, self.applied_version())?;
+            entry.constraints.check_for(&entry.table)?;
         }
         let catalog = &self.catalog;
         check_count(catalog.table_count())?;
@@ -42,7 +40,7 @@ impl Register {
             |table: &Table| table.id.0 < catalog.next_table && table.check().is_ok() && ids.insert(table.id);
         if !catalog
             .tables()
-            .all(|table| is_valid(&table.stored) && catalog.internal_tables(table).iter().all(&mut is_valid))
+            .all(|table| is_valid(&table.table) && catalog.internal_tables(table).iter().all(&mut is_valid))
             || catalog.replication.site > SITES_MAX
         {
             return Err(Error::new(
@@ -94,7 +92,7 @@ pub(super) fn check_active(
         let old = before
             .table_by_id(*id)
             .ok_or_else(|| Error::new(ErrorCode::Malformed, "unknown active-active table"))?;
-        let keeps_names = |new: &TableDef| {
+        let keeps_names = |new: &Table| {
             old.name == new.name
                 && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name)
         };
@@ -117,14 +115,16 @@ pub(super) fn check_active(
 
 #[cfg(test)]
 mod tests {
+    use twofold_proto::catalog::TableComment;
     use twofold_proto::{
         catalog::{
+            Column, Index,
             disk_table::Storage,
             eviction::EVICT_LRU,
             hidden::hidden_name,
             redefine::Redefinition,
             replication::{ActiveTable, Standby},
-            schema::{Column, ColumnType, Index},
+            schema::ColumnType,
         },
         format::ClusterVersion,
         ids::{Incarnation, NodeId, TableId},
@@ -159,7 +159,7 @@ mod tests {
         change(&mut register, CatalogChange::DropTable("t".into())).unwrap();
         assert_eq!(Register::decode(&register.encode()).unwrap().catalog_at(2), Ok(before));
         for _ in 0..6 {
-            let large = Table { comment: "c".repeat(1 << 20), ..table("t") };
+            let large = Table { comment: TableComment::new("c".repeat(1 << 20)), ..table("t") };
             change(&mut register, CatalogChange::CreateTable(large)).unwrap();
             change(&mut register, CatalogChange::DropTable("t".into())).unwrap();
         }
@@ -185,9 +185,9 @@ mod tests {
         change(&mut register, CatalogChange::CreateTable(table.on_disk())).unwrap();
         let (before, old) = (register.clone(), register.catalog().tables[0].clone());
         for new in [
-            old.clone().with_storage(Storage::Memory),
+            Table { storage: Storage::Memory, ..old.clone() },
             Table { indexes: vec![Index::new("cold", vec![1, 2])], ..old.clone() },
-            Table { comment: EVICT_LRU.into(), ..old.clone() }.on_disk(),
+            Table { comment: TableComment::new(EVICT_LRU), ..old.clone() }.on_disk(),
         ] {
             let wanted = Catalog { tables: vec![new.clone()], ..before.catalog().clone() };
             let patch = CatalogChange::Patch(CatalogDelta::between(before.catalog(), &wanted).to_bytes());

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::{
-        CatalogTable, IndexDef, TableDef,
-        delta::TableEntry,
-        schema::{Column, Index, IndexState, Table},
-    },
+    catalog::{CatalogTable, Column, Index, Table, delta::TableEntry, schema::IndexState},
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{IndexId, TableId, ViewNumber},
@@ -29,8 +25,7 @@ impl Register {
     pub(super) fn create(&mut self, table: Table) -> Result<u64, Error> {
         let id = TableId(self.catalog.next_table.max(first_table(self.view().number)));
         // The definition may be a copy of another table's.
-        let mut table =
-            TableDef { id, version: 1, dropped_columns: Vec::new(), ..TableDef::from_stored(&table) };
+        let mut table = Table { id, version: 1, dropped_columns: Vec::new(), ..table };
         let next = number_parts(&mut table);
         check(&table, self.applied_version())?;
         if self.catalog.table(&table.name).is_some() {
@@ -42,7 +37,7 @@ impl Register {
         check_count(self.catalog.table_count() + 1)?;
         let what = format!("table `{}`", table.name);
         self.catalog.insert(TableEntry {
-            table: table.to_stored(),
+            table,
             first_id: None,
             parts: None,
             constraints: Default::default(),
@@ -69,12 +64,10 @@ impl Register {
             return Err(Error::new(ErrorCode::IndexExists, text));
         }
         let (id, name) = (entry.table.id, index.name.clone());
-        // The stored columns can already have options for the index.
-        entry.table.indexes.push(index);
-        let mut table = TableDef::from_stored(&entry.table);
-        let next = self.begin_index(table.indexes.last_mut().expect("it has been added"));
-        check(&table, self.applied_version())?;
-        self.catalog.insert(TableEntry { table: table.to_stored(), ..entry });
+        entry.table.push_index(index);
+        let next = self.begin_index(entry.table.indexes.last_mut().expect("it has been added"));
+        check(&entry.table, self.applied_version())?;
+        self.catalog.insert(entry);
         self.check_size(&format!("index `{name}`"))?;
         self.catalog.next_table = next;
         self.catalog.failed_builds.retain(|failed| (failed.table, &failed.index) != (id, &name));
@@ -82,7 +75,7 @@ impl Register {
     }
 
     /// Numbers an index for a table that may have rows, and gives it its first state. Returns the next free ID.
-    pub(super) fn begin_index(&self, index: &mut IndexDef) -> u32 {
+    pub(super) fn begin_index(&self, index: &mut Index) -> u32 {
         index.state = match index.entry_table_id().is_some() {
             true => IndexState::Announced,
             false => IndexState::Building { since: self.catalog.version + 1 },
@@ -96,9 +89,9 @@ impl Register {
             return Err(Error::new(ErrorCode::NoSuchIndex, format!("table `{table}` has no index `{name}`")));
         };
         self.check_index_unneeded(old, &old.indexes[place])?;
-        let mut table = old.def.clone();
+        let mut table = old.table.clone();
         withdraw(&mut table, place);
-        let mut entry = old.entry_with(&table);
+        let mut entry = old.entry_with(table);
         entry.constraints.implicit_indexes.retain(|name| *name != old.indexes[place].name);
         self.catalog.insert(entry);
         Ok(self.changed())
@@ -112,7 +105,7 @@ impl Register {
         }
         let since = entry.table.version + 1;
         entry.table.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
-        check(&TableDef::from_stored(&entry.table), self.applied_version())?;
+        check(&entry.table, self.applied_version())?;
         self.catalog.insert(entry);
         self.check_size(&format!("the new columns of table `{table}`"))?;
         Ok(self.changed())
@@ -129,7 +122,7 @@ impl Register {
         self.catalog.closed.retain(|_, shadow| shadow.is_some());
         let own = self.catalog.changing_tables().filter(|table| !self.catalog.is_read_only(table));
         for old in own.cloned().collect::<Vec<_>>() {
-            let mut table = old.def.clone();
+            let mut table = old.table.clone();
             table.version = table.newest_version();
             table.indexes.retain(|index| index.state != IndexState::Leaving);
             for index in &mut table.indexes {
@@ -140,7 +133,7 @@ impl Register {
                     other => other,
                 };
             }
-            self.catalog.insert(old.entry_with(&table));
+            self.catalog.insert(old.entry_with(table));
         }
         Ok(self.changed())
     }
@@ -155,13 +148,13 @@ impl Register {
         if view != self.view().number {
             return Err(Error::new(ErrorCode::StaleSchema, "the membership view changed concurrently"));
         }
-        let is_meant = |index: &IndexDef| index.id == id && !index.is_public() && !index.state.is_going();
+        let is_meant = |index: &Index| index.id == id && !index.is_public() && !index.state.is_going();
         let find =
             |table: &CatalogTable| table.indexes.iter().position(is_meant).map(|at| (at, table.clone()));
         let Some((place, old)) = self.catalog.changing_tables().find_map(find) else {
             return Err(Error::new(ErrorCode::NoSuchIndex, format!("no index number {id} is being built")));
         };
-        let mut table = old.def.clone();
+        let mut table = old.table.clone();
         match failure {
             None => table.indexes[place].state = IndexState::Public,
             Some(error) => {
@@ -173,7 +166,7 @@ impl Register {
                 withdraw(&mut table, place);
             }
         }
-        self.catalog.insert(old.entry_with(&table));
+        self.catalog.insert(old.entry_with(table));
         Ok(self.changed())
     }
 }
@@ -186,7 +179,7 @@ pub(super) fn check_count(tables: usize) -> Result<(), Error> {
 }
 
 /// Gives a table's indexes and internal tables the IDs that follow its own. Returns the next free ID.
-pub(super) fn number_parts(table: &mut TableDef) -> u32 {
+pub(super) fn number_parts(table: &mut Table) -> u32 {
     let mut next = table.indexes.iter_mut().fold(table.id.0 + 1, number_index);
     if let Some(copies) = &mut table.copies {
         *copies = TableId(next);
@@ -196,7 +189,7 @@ pub(super) fn number_parts(table: &mut TableDef) -> u32 {
 }
 
 /// Numbers an index, and the table of its entries, from this number on; the next one.
-fn number_index(number: u32, index: &mut IndexDef) -> u32 {
+fn number_index(number: u32, index: &mut Index) -> u32 {
     index.id = IndexId(number);
     match &mut index.entries {
         Some(entries) => {
@@ -208,7 +201,7 @@ fn number_index(number: u32, index: &mut IndexDef) -> u32 {
 }
 
 /// Takes an index out of its table. One with an entry table goes in steps: as long as some data node uses its entries, all keep them.
-pub(super) fn withdraw(table: &mut TableDef, place: usize) {
+pub(super) fn withdraw(table: &mut Table, place: usize) {
     if table.indexes[place].entry_table_id().is_none() {
         table.indexes.remove(place);
         return;
@@ -222,7 +215,7 @@ pub(super) fn withdraw(table: &mut TableDef, place: usize) {
     index.rename(format!("dropped {}", index.id));
 }
 
-pub(super) fn check(table: &TableDef, version: ClusterVersion) -> Result<(), Error> {
+pub(super) fn check(table: &Table, version: ClusterVersion) -> Result<(), Error> {
     table.check().map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.to_string()))?;
     version.objection_to_definition(table).map_or(Ok(()), Err)
 }

@@ -1,7 +1,7 @@
 //! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
 
 use twofold_proto::{
-    catalog::{TableDef, delta::TableEntry, schema::IndexState},
+    catalog::{Table, delta::TableEntry, schema::IndexState},
     error::Error,
     ids::TableId,
 };
@@ -12,7 +12,7 @@ impl Register {
     pub(super) fn truncate(&mut self, name: &str) -> Result<u64, Error> {
         let old = self.named(name)?.clone();
         let id = TableId(self.catalog.next_table);
-        let mut table = TableDef { id, ..old.def.clone() };
+        let mut table = Table { id, ..old.table.clone() };
         // No row predates the new table's indexes, so unfinished builds and drops need no further steps.
         table.indexes.retain(|index| !index.state.is_going());
         table.indexes.iter_mut().for_each(|index| index.state = IndexState::Public);
@@ -20,13 +20,13 @@ impl Register {
 
         let first_id = Some(old.first_id.unwrap_or(old.id));
         self.catalog.remove(old.id);
-        self.catalog.insert(TableEntry { first_id, parts: None, ..old.entry_with(&table) });
+        self.catalog.insert(TableEntry { first_id, parts: None, ..old.entry_with(table) });
         self.check_size(&format!("the new IDs of table `{name}`"))?;
         for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.id) {
             failed.table = id;
         }
         // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
-        if !self.replays_before(12) && table.purpose.is_redis() {
+        if !self.replays_before(12) && old.purpose.is_redis() {
             self.catalog.closed.insert(id, None);
         }
         self.catalog.next_table = next;
@@ -37,7 +37,7 @@ impl Register {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Index, Table},
+        catalog::{Column, Index, Table, schema::ColumnType},
         error::ErrorCode,
     };
 

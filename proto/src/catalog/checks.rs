@@ -1,6 +1,6 @@
 //! The combinations of features that a table cannot have.
 
-use super::{CatalogTable, ColumnDef, Definitions, Purpose, TableDef};
+use super::{CatalogTable, Column, Definitions, Purpose, Table};
 use crate::error::{Error, ErrorCode};
 
 fn first<const N: usize>(obstacles: [(bool, &'static str); N]) -> Option<&'static str> {
@@ -56,10 +56,10 @@ impl Definitions {
     }
 }
 
-impl TableDef {
+impl Table {
     /// The first of its features that nodes before cluster version 21 would misread.
     pub(crate) fn feature_of_version_21(&self) -> Option<&'static str> {
-        let has_column = |is: fn(&ColumnDef) -> bool| self.columns.iter().any(is);
+        let has_column = |is: fn(&Column) -> bool| self.columns.iter().any(is);
         first([
             (
                 self.indexes.iter().any(|index| index.search_method().is_some()),
@@ -78,7 +78,7 @@ impl TableDef {
     ///
     /// # Errors
     /// [`ErrorCode::NotSupported`] for a change that requires a rebuild.
-    pub fn check_stubs(&self, old: &TableDef) -> Result<(), Error> {
+    pub fn check_stubs(&self, old: &Table) -> Result<(), Error> {
         let (change, statement) = match old.nonresident_indexed(self) {
             _ if !old.is_on_disk() => return Ok(()),
             _ if !self.is_on_disk() => ("move it to memory".into(), "ALTER TABLE ... STORAGE MEMORY"),

@@ -1,8 +1,14 @@
 //! The definition of a column.
 
+use minicbor::{Decode, Encode};
+
 use super::{DeclaredType, GeometryType, legacy::ColumnRemainder};
 use crate::{
     catalog::schema::ColumnType,
+    format::{
+        definition::{Current, is_default},
+        strict,
+    },
     operation::result::ResultCode,
     row::{
         collation::{Collation, Repertoire},
@@ -11,65 +17,87 @@ use crate::{
     search::vector,
 };
 
-/// The stored forms of [`ColumnDef::invalid_member`]. The first equals `''` in the collations that pad, and the second in those of Unicode 9.0.0.
+/// The stored forms of [`Column::invalid_member`]. The first equals `''` in the collations that pad, and the second in those of Unicode 9.0.0.
 const INVALID_MEMBERS: [&str; 2] = [" ", "\u{1f}"];
 
 /// A generated column's definition.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Generated {
     /// Its SQL text.
+    #[n(0)]
     pub expression: String,
     /// STORED rather than VIRTUAL. The values of both kinds are stored.
+    #[n(1)]
     pub is_stored: bool,
 }
 
-/// A column of a table. [`Column`](crate::catalog::schema::Column) is its stored form.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ColumnDef {
+/// A column of a table.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map, context_bound = "Current")]
+pub struct Column {
     /// Its name, unique in the table whatever the case of its letters.
+    #[n(0)]
     pub name: String,
     /// How its values are stored.
+    #[n(1)]
     pub column_type: ColumnType,
     /// Its type in SQL.
+    #[cbor(n(2), skip_if = "is_default")]
     pub declared_type: DeclaredType,
     /// How its values compare, if they are text.
+    #[cbor(n(3), skip_if = "is_default")]
     pub collation: Collation,
     /// Whether it may be NULL.
+    #[cbor(n(4), skip_if = "is_default")]
     pub nullable: bool,
     /// Its literal default.
+    #[cbor(n(5), decode_with = "strict")]
     pub default: Option<Value>,
     /// The SQL text of `DEFAULT (expression)`.
+    #[n(6)]
     pub default_expression: Option<String>,
     /// DEFAULT CURRENT_TIMESTAMP.
+    #[cbor(n(7), skip_if = "is_default")]
     pub default_now: bool,
     /// ON UPDATE CURRENT_TIMESTAMP.
+    #[cbor(n(8), skip_if = "is_default")]
     pub update_now: bool,
     /// AUTO_INCREMENT.
+    #[cbor(n(9), skip_if = "is_default")]
     pub auto_increment: bool,
     /// Its expression, if it is a generated column.
+    #[n(10)]
     pub generated: Option<Generated>,
     /// Whether it is the key of a table without a primary key, or holds an indexed expression.
+    #[cbor(n(11), skip_if = "is_default")]
     pub is_hidden: bool,
     /// INVISIBLE: `*` and an INSERT without a column list omit it.
+    #[cbor(n(12), skip_if = "is_default")]
     pub is_invisible: bool,
     /// Whether it places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].
+    #[cbor(n(13), skip_if = "is_default")]
     pub is_spread: bool,
     /// The SRID of a spatial column that declares one.
+    #[n(14)]
     pub srid: Option<u32>,
     /// The text after COMMENT.
+    #[cbor(n(15), skip_if = "is_default")]
     pub comment: String,
     /// The first schema version that has it.
+    #[n(16)]
     pub since: u32,
     /// Its value in rows that predate it, if that is not its default.
+    #[cbor(n(17), decode_with = "strict")]
     pub initial: Option<Value>,
-    /// What the codec must store again.
+    /// The parts of an older stored form that have no field.
+    #[cbor(n(18), skip_if = "is_default")]
     pub remainder: ColumnRemainder,
 }
 
-impl ColumnDef {
+impl Column {
     /// A native column of the first version, without a default.
-    pub fn new(name: impl Into<String>, column_type: ColumnType) -> ColumnDef {
-        ColumnDef {
+    pub fn new(name: impl Into<String>, column_type: ColumnType) -> Column {
+        Column {
             name: name.into(),
             column_type,
             declared_type: DeclaredType::Native,
@@ -92,6 +120,24 @@ impl ColumnDef {
         }
     }
 
+    /// The same column, nullable.
+    #[must_use]
+    pub fn nullable(self) -> Column {
+        Column { nullable: true, ..self }
+    }
+
+    /// The same column, with a default.
+    #[must_use]
+    pub fn with_default(self, default: impl Into<Value>) -> Column {
+        Column { default: Some(default.into()), ..self }
+    }
+
+    /// The same column of text, with another collation.
+    #[must_use]
+    pub fn with_collation(self, collation: Collation) -> Column {
+        Column { collation, ..self }
+    }
+
     /// The members of an ENUM or SET. Other types have none.
     pub fn members(&self) -> &[String] {
         self.declared_type.members()
@@ -103,7 +149,7 @@ impl ColumnDef {
         is_taken.then(|| INVALID_MEMBERS[usize::from(self.collation.is_unicode_9())])
     }
 
-    /// Appends the bytes by which keys and indexes order a text. An [invalid member](ColumnDef::invalid_member) follows `''`.
+    /// Appends the bytes by which keys and indexes order a text. An [invalid member](Column::invalid_member) follows `''`.
     #[inline]
     pub(crate) fn put_sort_key(&self, text: &str, out: &mut Vec<u8>) {
         self.collation.put_sort_key(text, out);
@@ -153,6 +199,14 @@ impl ColumnDef {
         self.default.as_ref().map_or(ValueRef::Null, Value::borrowed)
     }
 
+    /// Its value in a new row from a client that does not know the column; `None` if a value is required.
+    pub fn unsaid_value(&self) -> Option<ValueRef<'_>> {
+        match (&self.default, self.nullable) {
+            (None, false) => self.initial.as_ref().map(Value::borrowed),
+            _ => Some(self.default_value()),
+        }
+    }
+
     /// Its value in rows that predate it.
     pub fn initial_value(&self) -> ValueRef<'_> {
         self.initial.as_ref().map_or_else(|| self.default_value(), Value::borrowed)
@@ -171,7 +225,7 @@ impl ColumnDef {
     }
 
     /// Whether equal values of the two columns are stored alike.
-    pub fn is_comparable_to(&self, other: &ColumnDef) -> bool {
+    pub fn is_comparable_to(&self, other: &Column) -> bool {
         std::mem::discriminant(&self.column_type) == std::mem::discriminant(&other.column_type)
             && self.collation == other.collation
     }
@@ -197,7 +251,7 @@ impl ColumnDef {
         self.column_type.fit(value)
     }
 
-    /// Like [`ColumnDef::fit`], for a key that is looked for. Text may be too long for the column, and still equal a shorter one.
+    /// Like [`Column::fit`], for a key that is looked for. Text may be too long for the column, and still equal a shorter one.
     pub(crate) fn fit_key<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
         match value {
             ValueRef::Text(_) if !self.collation.is_binary() => Ok(value),

@@ -6,10 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{Definitions, IndexDef, TableDef, schema::Index},
+    catalog::{Definitions, Index, Table},
     error::{Error, ErrorCode},
     ids::{IndexId, TableId},
     message::Catalog,
@@ -25,7 +24,7 @@ pub(crate) const FOREIGN_KEYS_MAX: usize = 256;
 pub(crate) const CHECKS_MAX: usize = 1024;
 
 /// The constraints that a table declares.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Constraints {
     /// Its CHECK constraints.
     #[n(0)]
@@ -39,7 +38,7 @@ pub struct Constraints {
 }
 
 /// A condition that must not be false for any row.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Check {
     /// Its name.
     #[n(0)]
@@ -56,7 +55,7 @@ pub struct Check {
 }
 
 /// Writes are checked in every state but the first.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum CheckState {
     /// Declared NOT ENFORCED.
     #[n(0)]
@@ -73,7 +72,7 @@ pub enum CheckState {
 }
 
 /// Columns whose values, unless one is NULL, must be a primary or unique key of a parent table.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct ForeignKey {
     /// Its name.
     #[n(0)]
@@ -99,7 +98,7 @@ pub struct ForeignKey {
 }
 
 /// What happens to child rows when their parent key disappears.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub enum ReferentialAction {
     /// The same as `Restrict`.
     #[default]
@@ -157,7 +156,7 @@ impl Constraints {
     ///
     /// # Errors
     /// [`ErrorCode::BadTable`].
-    pub fn check_for(&self, table: &TableDef) -> Result<(), Error> {
+    pub fn check_for(&self, table: &Table) -> Result<(), Error> {
         let fail =
             |what: String| Err(Error::new(ErrorCode::BadTable, format!("table `{}`: {what}", table.name)));
         if self.foreign_keys.len() > FOREIGN_KEYS_MAX || self.checks.len() > CHECKS_MAX {
@@ -184,7 +183,7 @@ impl Constraints {
 }
 
 /// The change of a table's constraints that accompanies a change of its definition.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct Revision {
     /// The constraints that the table must still have.
     #[n(0)]
@@ -251,32 +250,32 @@ impl Check {
     }
 }
 
-impl TableDef {
+impl Table {
     /// The positions of these columns; `None` if one does not exist.
     pub fn positions(&self, names: &[String]) -> Option<Vec<u16>> {
         names.iter().map(|name| self.column_index(name)).collect()
     }
 
     /// Whether an index can find the rows that have given values in these columns.
-    pub fn supports(&self, index: &IndexDef, columns: &[u16]) -> bool {
+    pub fn supports(&self, index: &Index, columns: &[u16]) -> bool {
         self.key_columns(index).starts_with(columns)
             && index.search_method().is_none()
             && index.parts.iter().take(columns.len()).all(|part| part.prefix.is_none())
     }
 
     /// The index that finds the child rows of a foreign key with these columns.
-    pub fn child_index(&self, columns: &[u16]) -> Option<&IndexDef> {
+    pub fn child_index(&self, columns: &[u16]) -> Option<&Index> {
         self.indexes.iter().find(|index| index.is_public() && self.supports(index, columns))
     }
 
     /// The primary or unique key that has exactly these columns.
     pub fn parent_key(&self, columns: Vec<u16>) -> Option<ParentKey> {
-        let is_match = |index: &&IndexDef| {
+        let is_match = |index: &&Index| {
             index.is_unique() && index.is_public() && index.columns == columns && !index.has_prefix()
         };
         let index = match self.primary_key == columns {
             true => None,
-            false => Some(self.indexes.iter().find(is_match)?.index.clone()),
+            false => Some(self.indexes.iter().find(is_match)?.clone()),
         };
         Some(ParentKey { table: self.id, columns, index })
     }
@@ -312,7 +311,7 @@ pub struct ParentKey {
 
 impl Relation {
     /// Resolves a foreign key of `child`; `None` if that lacks one of its columns.
-    pub fn resolve(key: &ForeignKey, child: &TableDef, parent: Option<&TableDef>) -> Option<Relation> {
+    pub fn resolve(key: &ForeignKey, child: &Table, parent: Option<&Table>) -> Option<Relation> {
         let columns = child.positions(&key.columns)?;
         let parent = parent.and_then(|parent| {
             let referenced = parent.positions(&key.parent_columns)?;
@@ -390,7 +389,7 @@ impl TableConstraints {
     }
 
     /// Whether a foreign key would be left without an index if `table` lost this one.
-    pub fn depend_on(&self, table: &TableDef, index: &Index) -> bool {
+    pub fn depend_on(&self, table: &Table, index: &Index) -> bool {
         let mut rest = table.clone();
         rest.indexes.retain(|other| other.name != index.name);
         let mut keys = self.from_children.iter().flat_map(|relation| &relation.parent);

@@ -7,7 +7,7 @@
 //! as an entry of a unique index does ([`crate::catalog::unique`]), in the transaction that writes the row, whoever that is.
 
 use crate::{
-    catalog::{schema::Table, unique::EntryChange},
+    catalog::{Table, unique::EntryChange},
     ids::TableId,
     row::RowRef,
 };

@@ -9,14 +9,18 @@ use minicbor::{Decode, Encode};
 
 use crate::{
     catalog::{
-        CatalogTable, Definitions,
+        CatalogTable, Definitions, Table,
         constraint::Constraints,
         globals::Globals,
         replication::Replication,
-        schema::Table,
         sql_profile::SqlSettings,
         sql_view::SqlView,
+        stored::entry_bytes,
         stored_program::{ProgramChange, StoredProgram},
+    },
+    format::{
+        ClusterVersion,
+        definition::{self, Field, encoded_len_max},
     },
     ids::TableId,
     message::{Catalog, CatalogChange},
@@ -27,6 +31,7 @@ const OUT_OF_ORDER: Malformed = Malformed("schema change: it does not follow the
 
 /// Turns the catalog of version `from` into that of version `to`.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct CatalogDelta {
     /// The version that it applies to.
     #[n(0)]
@@ -56,13 +61,17 @@ pub struct CatalogDelta {
     pub globals: Option<Globals>,
     #[n(10)]
     sql: Option<SqlSettings>,
+    /// Selects the form in which its definitions are stored.
+    #[cbor(n(11), skip_if = "definition::is_default")]
+    pub(super) version: ClusterVersion,
 }
 
 /// Everything that a catalog holds about one table.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct TableEntry {
     /// Its definition.
-    #[n(0)]
+    #[cbor(n(0), with = "definition")]
     pub table: Table,
     /// See [`Catalog::first_ids`].
     #[n(1)]
@@ -77,12 +86,13 @@ pub struct TableEntry {
 
 /// Replaces a run of a list's items.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 struct Splice<T> {
     #[n(0)]
     start: usize,
     #[n(1)]
     end: usize,
-    #[n(2)]
+    #[cbor(n(2), with = "definition", bound = "T: Field")]
     items: Vec<T>,
 }
 
@@ -140,6 +150,7 @@ impl CatalogDelta {
             globals: (old.globals != new.globals).then(|| new.globals.clone()),
             sql: (old.sql != new.sql).then_some(new.sql),
             drops: None,
+            version: old.sql.cluster_version().max(new.sql.cluster_version()),
         }
     }
 
@@ -193,24 +204,24 @@ impl CatalogDelta {
 
     /// Drops the definitions after the first `bytes` or so. Returns whether it dropped any.
     pub fn truncate(&mut self, mut bytes: usize) -> bool {
-        fn cut<T: Encode<()>>(items: &mut Vec<T>, bytes: &mut usize) -> bool {
+        fn cut<T>(items: &mut Vec<T>, len: fn(&T) -> usize, bytes: &mut usize) -> bool {
             let count = items.len();
-            items.retain(|item| std::mem::replace(bytes, bytes.saturating_sub(to_cbor(item).len())) > 0);
+            items.retain(|item| std::mem::replace(bytes, bytes.saturating_sub(len(item))) > 0);
             items.len() < count
         }
-        cut(&mut self.tables, &mut bytes)
-            | cut(&mut self.views.items, &mut bytes)
-            | cut(&mut self.programs.items, &mut bytes)
+        cut(&mut self.tables, entry_bytes, &mut bytes)
+            | cut(&mut self.views.items, encoded_len_max, &mut bytes)
+            | cut(&mut self.programs.items, encoded_len_max, &mut bytes)
     }
 
     /// Its stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
-        to_cbor(self)
+        minicbor::to_vec_with(self, &mut { self.version }).expect("writing to memory cannot fail")
     }
 
     /// Reads [`CatalogDelta::to_bytes`].
     pub fn parse(bytes: &[u8]) -> Result<CatalogDelta, Malformed> {
-        minicbor::decode(bytes).map_err(|_| Malformed("schema change"))
+        minicbor::decode_with(bytes, &mut ClusterVersion::default()).map_err(|_| Malformed("schema change"))
     }
 }
 
@@ -236,6 +247,7 @@ impl Definitions {
             globals: (self.globals != new.globals).then(|| (*new.globals).clone()),
             sql: (self.sql != new.sql).then_some(new.sql),
             drops: None,
+            version: self.sql.cluster_version().max(new.sql.cluster_version()),
         }
     }
 
@@ -273,10 +285,6 @@ impl Definitions {
         self.sql = delta.sql.unwrap_or(self.sql);
         Ok(())
     }
-}
-
-fn to_cbor(value: &impl Encode<()>) -> Vec<u8> {
-    minicbor::to_vec(value).expect("writing to memory cannot fail")
 }
 
 impl Catalog {

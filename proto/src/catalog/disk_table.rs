@@ -1,20 +1,23 @@
 //! Disk tables, whose cold rows data nodes move out of memory. See `docs/reference/disk-tables.md`.
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{ColumnDef, TableDef};
+use crate::catalog::{Column, Table};
 
 /// Where a table's rows are kept.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub enum Storage {
     /// All rows are in memory.
     #[default]
+    #[n(0)]
     Memory,
     /// Keys, indexed columns and recently used rows are in memory. The rest is on disk.
+    #[n(1)]
     Disk,
 }
 
-impl TableDef {
+impl Table {
     /// Whether every row's value of this column is in memory.
     pub fn is_resident(&self, column: u16) -> bool {
         !self.is_on_disk()
@@ -30,8 +33,8 @@ impl TableDef {
             || self.indexed_columns().any(|at| at == column)
     }
 
-    /// Like [`TableDef::can_index`], for a column of a later definition.
-    pub fn can_index_later(&self, new: &TableDef, column: u16) -> bool {
+    /// Like [`Table::can_index`], for a column of a later definition.
+    pub fn can_index_later(&self, new: &Table, column: u16) -> bool {
         let own = || new.positions_in(self).get(usize::from(column)).copied().flatten();
         !self.is_on_disk() || own().is_some_and(|own| self.can_index(own))
     }
@@ -41,7 +44,7 @@ impl TableDef {
     }
 
     /// A column that `new`, a later definition of this table, indexes although its values may be on disk.
-    pub fn nonresident_indexed<'a>(&self, new: &'a TableDef) -> Option<&'a ColumnDef> {
+    pub fn nonresident_indexed<'a>(&self, new: &'a Table) -> Option<&'a Column> {
         new.columns
             .get(usize::from(new.indexed_columns().find(|&column| !self.can_index_later(new, column))?))
     }

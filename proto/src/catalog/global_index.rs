@@ -6,8 +6,8 @@
 
 use crate::{
     catalog::{
-        IndexDef, TableDef,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
         unique,
     },
     ids::TableId,
@@ -28,7 +28,7 @@ pub const METHOD: &str = "GLOBAL";
 pub const ROW_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 32;
 const DIGEST_BYTES: usize = 8;
 
-impl IndexDef {
+impl Index {
     /// The stored form of the entry table of a unique or global index.
     pub fn entry_table(&self) -> Option<Table> {
         if self.is_global() { Some(entry_table(self)) } else { unique::entries_table(self) }
@@ -51,7 +51,7 @@ pub fn entry_table(index: &Index) -> Table {
 }
 
 /// Whether an index could be global. Equal values must have equal entries, which a [truncated](crate::row::index::truncation) index does not ensure.
-pub fn is_possible(table: &TableDef, index: &Index) -> bool {
+pub fn is_possible(table: &Table, index: &Index) -> bool {
     !index.is_unique() && !index.columns.is_empty() && table.truncation(index).is_none()
 }
 
@@ -131,9 +131,9 @@ mod tests {
     fn schema() -> Schema {
         let text = Column::new("a", ColumnType::Text { max_chars: 9 }).nullable();
         let columns = vec![Column::new("k", ColumnType::U8), text, Column::new("b", ColumnType::U8)];
-        let mut table = TableDef::from_stored(&Table::new("t", columns, vec![0]));
-        table.indexes.push(IndexDef { method: IndexMethod::Global, ..Index::new("g", vec![1, 2]).into() });
-        Schema::of(&table).unwrap()
+        let mut table = Table::new("t", columns, vec![0]);
+        table.indexes.push(Index { method: IndexMethod::Global, ..Index::new("g", vec![1, 2]) });
+        Schema::new(table).unwrap()
     }
 
     fn range(equal: &[ValueRef<'_>], lower: Bound<u64>, upper: Bound<u64>) -> EntryRange {
@@ -145,7 +145,7 @@ mod tests {
     fn the_entries_of_a_range_are_those_of_its_rows() {
         let schema = schema();
         let index = &schema.indexes[0];
-        let entries = Schema::new(schema.def().indexes[0].entry_table().unwrap()).unwrap();
+        let entries = Schema::new(schema.indexes[0].entry_table().unwrap()).unwrap();
         let values = [("", 0), ("x", 7), ("x", 255), ("x\0", 7)].map(|(a, b)| [a.into(), ValueRef::UInt(b)]);
         let bounds = [(Unbounded, Unbounded), (Excluded(0), Included(255)), (Included(5), Excluded(6))];
         for (wanted, (lower, upper)) in values.iter().flat_map(|values| bounds.map(|bounds| (values, bounds)))

@@ -4,6 +4,7 @@
 
 mod checks;
 mod column;
+mod comment;
 pub mod constraint;
 pub mod copies;
 mod declared_type;
@@ -14,10 +15,11 @@ pub mod global_index;
 pub mod globals;
 pub mod hidden;
 mod index;
-pub(crate) mod legacy;
+mod legacy;
 pub mod mysql_replication;
 mod name_index;
 mod objects;
+mod purpose;
 pub mod redefine;
 pub mod replication;
 pub mod schema;
@@ -29,6 +31,7 @@ pub mod stored_program;
 mod table;
 #[cfg(test)]
 mod tests;
+mod type_text;
 pub mod unique;
 mod update;
 mod validity;
@@ -45,11 +48,13 @@ use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
 pub(crate) use self::stored::internal_tables;
 pub use self::{
-    column::{ColumnDef, Generated},
+    column::{Column, Generated},
+    comment::TableComment,
     declared_type::{DeclaredType, GeometryType, LongSize, NumberFlags},
-    index::{IndexDef, IndexMethod, IndexRole, PartOptions},
-    legacy::{ColumnRemainder, IndexRemainder, TableComment, TableRemainder},
-    table::{Coverage, DefaultCollation, PRIMARY, Purge, Purpose, TableDef},
+    index::{Index, IndexMethod, IndexRole, PartOptions},
+    legacy::{ColumnRemainder, IndexRemainder, TableRemainder},
+    purpose::Purpose,
+    table::{Coverage, DefaultCollation, PRIMARY, Purge, Table},
     update::{CatalogReceiver, Update},
 };
 use self::{
@@ -59,7 +64,7 @@ use self::{
 use crate::{
     catalog::{
         constraint::Constraints, delta::TableEntry, globals::Globals, replication::Replication,
-        schema::Table, sql_profile::SqlSettings,
+        sql_profile::SqlSettings,
     },
     error::Error,
     ids::TableId,
@@ -70,9 +75,9 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct CatalogTable {
     /// Its definition.
-    pub def: TableDef,
-    /// The same in the form in which it was received.
-    pub stored: Table,
+    pub table: Table,
+    /// [`Table::purpose`], which is computed once.
+    pub purpose: Purpose,
     /// The ID with which it was created, if it has been truncated.
     pub first_id: Option<TableId>,
     /// The table of its large values.
@@ -86,19 +91,13 @@ pub struct CatalogTable {
 impl CatalogTable {
     /// A copy that can be changed and [inserted](Definitions::insert).
     pub fn entry(&self) -> TableEntry {
-        let CatalogTable { stored, first_id, parts, constraints, .. } = self;
-        TableEntry {
-            table: stored.clone(),
-            first_id: *first_id,
-            parts: *parts,
-            constraints: constraints.clone(),
-        }
+        self.entry_with(self.table.clone())
     }
 
     /// The same with another definition.
-    pub fn entry_with(&self, def: &TableDef) -> TableEntry {
+    pub fn entry_with(&self, table: Table) -> TableEntry {
         TableEntry {
-            table: def.to_stored(),
+            table,
             first_id: self.first_id,
             parts: self.parts,
             constraints: self.constraints.clone(),
@@ -129,23 +128,23 @@ impl CatalogTable {
 impl From<TableEntry> for CatalogTable {
     fn from(entry: TableEntry) -> CatalogTable {
         let bytes = stored::entry_bytes(&entry);
-        let TableEntry { table: stored, first_id, parts, constraints } = entry;
-        CatalogTable { def: TableDef::from_stored(&stored), stored, first_id, parts, constraints, bytes }
+        let TableEntry { table, first_id, parts, constraints } = entry;
+        CatalogTable { purpose: table.purpose(), table, first_id, parts, constraints, bytes }
     }
 }
 
 impl Deref for CatalogTable {
-    type Target = TableDef;
+    type Target = Table;
 
-    fn deref(&self) -> &TableDef {
-        &self.def
+    fn deref(&self) -> &Table {
+        &self.table
     }
 }
 
 impl PartialEq for CatalogTable {
     fn eq(&self, other: &CatalogTable) -> bool {
-        (&self.stored, self.first_id, self.parts, &self.constraints)
-            == (&other.stored, other.first_id, other.parts, &other.constraints)
+        (&self.table, self.first_id, self.parts, &self.constraints)
+            == (&other.table, other.first_id, other.parts, &other.constraints)
     }
 }
 
@@ -274,7 +273,7 @@ impl Definitions {
     /// Adds a table, or replaces the one with the same ID.
     pub fn insert(&mut self, entry: TableEntry) {
         let is_same = |old: &CatalogTable| {
-            (&old.stored, old.first_id, old.parts, &old.constraints)
+            (&old.table, old.first_id, old.parts, &old.constraints)
                 == (&entry.table, entry.first_id, entry.parts, &entry.constraints)
         };
         if self.table_by_id(entry.table.id).is_some_and(is_same) {

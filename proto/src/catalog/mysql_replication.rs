@@ -5,11 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    catalog::{
-        Definitions, Purpose, TableDef,
-        constraint::split_name,
-        schema::{Column, ColumnType, Table},
-    },
+    catalog::{Column, Definitions, Purpose, Table, constraint::split_name, schema::ColumnType},
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     message::Catalog,
@@ -111,10 +107,10 @@ pub fn is_logged(purpose: Purpose, name: &str) -> bool {
     }
 }
 
-impl TableDef {
+impl Table {
     /// See [`is_logged`].
     pub fn is_logged(&self) -> bool {
-        is_logged(self.purpose, &self.name)
+        is_logged(self.purpose(), &self.name)
     }
 }
 
@@ -138,11 +134,11 @@ fn names(targets: &[u8]) -> impl Iterator<Item = &[u8]> {
 impl Definitions {
     /// The binary log, if it is enabled.
     pub fn binary_log(&self) -> Option<BinaryLog> {
-        BinaryLog::of(&self.table(LOG_TABLE)?.stored)
+        BinaryLog::of(&self.table(LOG_TABLE)?.table)
     }
 
     pub(crate) fn link_targets(&self) -> Option<&[u8]> {
-        default_bytes(&self.table(TARGETS_TABLE)?.stored)
+        default_bytes(&self.table(TARGETS_TABLE)?.table)
     }
 
     /// Whether only the link from MySQL may write the tables of a database.

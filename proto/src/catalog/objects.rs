@@ -3,9 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Definitions, stored::encoded_len};
-use crate::catalog::{
-    sql_view::SqlView,
-    stored_program::{ProgramKey, StoredProgram},
+use crate::{
+    catalog::{
+        sql_view::SqlView,
+        stored_program::{ProgramKey, StoredProgram},
+    },
+    format::definition::encoded_len_max,
 };
 
 #[derive(PartialEq, Eq, Default)]
@@ -98,7 +101,7 @@ impl Definitions {
                 programs.triggers.entry(activation.table.clone()).or_default().push(program.clone());
             }
             programs.by_key.insert(program.key(), program.clone());
-            programs.bytes += encoded_len(&**program);
+            programs.bytes += encoded_len_max(&**program);
         }
         self.programs = Arc::new(Programs { list, ..programs });
         self.catalog.take();

@@ -4,26 +4,23 @@
 //! and write its rows correctly, unless it drops columns. Their requests are then refused.
 
 use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{
-        ColumnDef, IndexDef, TableDef,
-        schema::{ColumnType, Table},
-        sql_view::SqlView,
-    },
+    catalog::{Column, Index, Table, schema::ColumnType, sql_view::SqlView},
+    format::{ClusterVersion, definition},
     search::SearchIndex,
 };
 
 /// The replacement of a table's definition.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Redefinition {
     /// The definition that the catalog must still have.
-    #[n(0)]
+    #[cbor(n(0), with = "definition")]
     pub old: Table,
     /// Its replacement. The old columns that stay keep their order, and must keep their values. Further columns form the
     /// table's next version. Indexes are identified by their IDs: missing ones are dropped, and those with ID 0 are built.
-    #[n(1)]
+    #[cbor(n(1), with = "definition")]
     pub new: Table,
     /// The change of its constraints; `None` if its columns stay as they are.
     #[cbor(n(2), decode_with = "crate::format::strict")]
@@ -31,7 +28,7 @@ pub struct Redefinition {
 }
 
 /// A new name for a view.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct ViewRename {
     /// The view that the catalog must still have.
     #[n(0)]
@@ -47,9 +44,7 @@ pub fn displaces_data(old: &Table, new: &Table) -> bool {
     let keeps_names = old.name == new.name
         && old.columns.len() <= new.columns.len()
         && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name);
-    let (before, after) = (TableDef::from_stored(old), TableDef::from_stored(new));
-    let drops = before.dropped_columns != after.dropped_columns
-        || after.purge.is_some() && after.purge != before.purge;
+    let drops = old.dropped_columns != new.dropped_columns || new.purge.is_some() && new.purge != old.purge;
     !old.purpose().is_hidden() && (!keeps_names || drops)
 }
 
@@ -61,31 +56,32 @@ impl Redefinition {
 
     /// Whether `table` looks like the result of this change.
     pub fn has_made(&self, table: &Table) -> bool {
-        let Redefinition { new, .. } = self;
-        let names = |table: &Table| {
+        // The metadata store assigns the IDs and states of indexes, and the version.
+        let declared = |table: &Table| {
             let staying = table.indexes.iter().filter(|index| !index.state.is_going());
-            staying.map(|index| index.name.clone()).collect::<std::collections::BTreeSet<_>>()
+            let mut indexes: Vec<Index> =
+                staying.map(|index| Index::new(&*index.name, Vec::new()).with_options_of(index)).collect();
+            indexes.sort_by(|a, b| a.name.cmp(&b.name));
+            Table { version: 0, indexes, ..table.clone() }
         };
-        (table.id, &table.name, &table.columns, &table.comment, table.durability)
-            == (new.id, &new.name, &new.columns, &new.comment, new.durability)
-            && names(table) == names(new)
+        declared(table) == declared(&self.new)
     }
 }
 
-impl TableDef {
+impl Table {
     /// This definition without the columns that a later one drops; `None` if they cannot be dropped in place.
-    pub fn narrowed_for(&self, new: &TableDef) -> Option<TableDef> {
+    pub fn narrowed_for(&self, new: &Table) -> Option<Table> {
         self.without_columns(&self.columns_dropped_by(new))
     }
 
     /// Whether its rows and index entries are valid for a later definition.
-    pub fn keeps_rows_in(&self, new: &TableDef) -> bool {
+    pub fn keeps_rows_in(&self, new: &Table) -> bool {
         let Some(old) = &self.narrowed_for(new) else { return false };
-        let unique_prefixes = |index: &IndexDef| {
+        let unique_prefixes = |index: &Index| {
             let count = if index.is_unique() { index.columns.len() } else { 0 };
             (0..count).map(|position| index.part(position).prefix).collect::<Vec<_>>()
         };
-        let keeps_index = |index: &IndexDef| {
+        let keeps_index = |index: &Index| {
             index.id.0 == 0
                 || old.index(index.id).is_some_and(|before| {
                     (&before.columns, before.entry_table_id()) == (&index.columns, index.entry_table_id())
@@ -105,10 +101,10 @@ impl TableDef {
     }
 }
 
-impl ColumnDef {
+impl Column {
     /// Whether every value of it is a value of `new`, with the same bytes in rows, keys and indexes. That includes the value
     /// in rows that predate the column.
-    pub fn keeps_values_in(&self, new: &ColumnDef) -> bool {
+    pub fn keeps_values_in(&self, new: &Column) -> bool {
         let is_wider = match (self.column_type, new.column_type) {
             (ColumnType::Text { .. }, ColumnType::Text { .. })
             | (ColumnType::Binary { .. }, ColumnType::Binary { .. }) => {

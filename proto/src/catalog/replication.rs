@@ -6,8 +6,8 @@ use minicbor::{Decode, Encode};
 
 use crate::{
     catalog::{
-        Definitions, Purpose,
-        schema::{Column, ColumnType, Schema, Table},
+        Column, Definitions, Purpose, Table,
+        schema::{ColumnType, Schema},
     },
     error::{Error, ErrorCode},
     ids::TableId,

@@ -1,7 +1,7 @@
-//! Tables: their columns, keys, and how their rows are laid out.
+//! How values are stored, and how the rows of a table are laid out.
 //!
-//! A [`Table`] is a definition in the form in which it is stored and sent. A [`Schema`] is a table that was decoded and checked,
-//! with the layout of its rows worked out: keys, rows and operations are read and written by it.
+//! A [`Schema`] is a [`Table`] that was checked, with the layout of its rows worked out: keys, rows and operations are read and
+//! written by it.
 
 use std::{collections::BTreeSet, fmt, ops, sync::Arc};
 
@@ -9,16 +9,13 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Durability,
     catalog::{
-        ColumnDef, IndexDef, Purpose, TableDef, constraint::TableConstraints, replication::Role,
-        stored_program::TriggerEvents,
+        Index, Purpose, Table, constraint::TableConstraints, replication::Role, stored_program::TriggerEvents,
     },
     ids::{IndexId, TableId},
     limits::{KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     operation::result::ResultCode,
     row::{
-        collation::Collation,
         dropped_columns::{DroppedColumn, StoredColumn},
         value::{Value, ValueRef},
     },
@@ -306,146 +303,9 @@ impl ColumnType {
     }
 }
 
-/// A column of a table.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
-pub struct Column {
-    /// Its name, unique in the table whatever the case of its letters.
-    #[n(0)]
-    pub name: String,
-    /// Its type.
-    #[n(1)]
-    pub column_type: ColumnType,
-    /// By what its values compare, if they are text: in conditions, keys and indexes. It lacks the strength of an
-    /// accent-sensitive collation, which [`Column::declared`] holds.
-    #[n(2)]
-    pub collation: Collation,
-    /// Whether it may be NULL.
-    #[n(3)]
-    pub nullable: bool,
-    /// What it holds where nothing is said; without one, NULL if that is allowed.
-    #[cbor(n(4), decode_with = "crate::format::strict")]
-    pub default: Option<Value>,
-    /// What it holds in rows from before it was added, if that is not its default.
-    #[cbor(n(5), decode_with = "crate::format::strict")]
-    pub initial: Option<Value>,
-    /// The first version of the schema that has it.
-    #[n(6)]
-    pub since: u32,
-    /// What SQL has declared of it beyond its type, in SQL's own words; empty for columns that were made otherwise.
-    #[n(7)]
-    pub declared: String,
-    /// What people say of it.
-    #[n(8)]
-    pub comment: String,
-}
-
-impl Column {
-    /// A column of the first version, without a default.
-    pub fn new(name: impl Into<String>, column_type: ColumnType) -> Column {
-        Column {
-            name: name.into(),
-            column_type,
-            collation: Collation::Binary,
-            nullable: false,
-            default: None,
-            initial: None,
-            since: 1,
-            declared: String::new(),
-            comment: String::new(),
-        }
-    }
-
-    /// The same column, nullable.
-    pub fn nullable(self) -> Column {
-        Column { nullable: true, ..self }
-    }
-
-    /// The same column, with a default.
-    pub fn with_default(self, default: impl Into<Value>) -> Column {
-        Column { default: Some(default.into()), ..self }
-    }
-
-    /// What the column holds where nothing is said.
-    pub fn default_value(&self) -> ValueRef<'_> {
-        self.default.as_ref().map_or(ValueRef::Null, Value::borrowed)
-    }
-
-    /// What the column holds in a new row of somebody who cannot say anything of it; `None` if that has to be said.
-    pub fn unsaid_value(&self) -> Option<ValueRef<'_>> {
-        match (&self.default, self.nullable) {
-            (None, false) => self.initial.as_ref().map(Value::borrowed),
-            _ => Some(self.default_value()),
-        }
-    }
-
-    /// What the column holds in rows from before it was added.
-    pub fn initial_value(&self) -> ValueRef<'_> {
-        self.initial.as_ref().map_or_else(|| self.default_value(), Value::borrowed)
-    }
-}
-
-/// The definition of a table.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
-pub struct Table {
-    /// Its id.
-    #[n(0)]
-    pub id: TableId,
-    /// Its name, unique in the cluster.
-    #[n(1)]
-    pub name: String,
-    /// The version of its schema, from 1; raised by each change of its columns. Indexes come and go without: whoever reads and
-    /// writes rows need not know of them.
-    #[n(2)]
-    pub version: u32,
-    /// Its columns. Later versions append columns or drop some. Those of the next version stand here before it comes, so that data
-    /// nodes can read its rows before anybody writes one; a [`Schema`] has them apart.
-    #[n(3)]
-    pub columns: Vec<Column>,
-    /// The columns of the primary key, by index, in the key's order.
-    #[n(4)]
-    pub primary_key: Vec<u16>,
-    /// The columns that place a row: some of the primary key's, in its order. Two tables whose distribution keys
-    /// have the same types place equal ones together.
-    #[n(5)]
-    pub distribution_key: Vec<u16>,
-    /// Of a fully replicated table, of which every node group has all rows: the table of the copies ([`crate::catalog::copies`]).
-    #[n(6)]
-    pub copies: Option<TableId>,
-    /// Its ordered indexes, by ascending id.
-    #[n(7)]
-    pub indexes: Vec<Index>,
-    /// Its SQL comment, with its encoded storage, default collation and other options.
-    #[n(8)]
-    pub comment: String,
-    /// The durability of requests that choose none; `None` follows the cluster. Requires cluster version 25.
-    #[n(9)]
-    #[serde(skip)]
-    pub durability: Option<Durability>,
-}
-
-/// An index. It is ordered: it has an entry for each row, in the order of some columns and then of the primary key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
-pub struct Index {
-    /// Its id.
-    #[n(0)]
-    pub id: IndexId,
-    /// Its name, unique in the table whatever the case of its letters.
-    #[n(1)]
-    pub name: String,
-    /// The columns before the primary key, in the index's order: none where the primary key itself is ordered.
-    #[n(2)]
-    pub columns: Vec<u16>,
-    /// Whether it may be asked.
-    #[n(3)]
-    pub state: IndexState,
-    /// Of a unique index, in which no two rows have the same values: the table of its entries ([`crate::catalog::unique`]).
-    #[n(4)]
-    pub entries: Option<TableId>,
-}
-
 /// Whether an index may be asked. Data nodes put every write in its order from the moment that they know of it, whatever its state; the
 /// entries of a unique one ([`crate::catalog::unique`]) come step by step, each once all data nodes know of the one before.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum IndexState {
     /// Of a unique one: data nodes learn of the table of its entries.
     #[n(0)]
@@ -478,28 +338,6 @@ impl IndexState {
     }
 }
 
-impl Index {
-    /// An index of a table that is to be created.
-    pub fn new(name: impl Into<String>, columns: Vec<u16>) -> Index {
-        Index { id: IndexId(0), name: name.into(), columns, state: IndexState::Public, entries: None }
-    }
-
-    /// A unique index of a table that is to be created: no two rows have the same values in its columns, NULL apart.
-    pub fn unique(name: impl Into<String>, columns: Vec<u16>) -> Index {
-        Index { entries: Some(TableId(0)), ..Index::new(name, columns) }
-    }
-
-    /// Whether no two rows may have the same values.
-    pub fn is_unique(&self) -> bool {
-        self.entries.is_some()
-    }
-
-    /// Whether it may be asked.
-    pub fn is_public(&self) -> bool {
-        self.state == IndexState::Public
-    }
-}
-
 /// Why a table's definition is refused, in words.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InvalidTable(pub String);
@@ -511,59 +349,6 @@ impl fmt::Display for InvalidTable {
 }
 
 impl std::error::Error for InvalidTable {}
-
-impl Table {
-    /// A table that is to be created, whose rows are placed by the whole primary key.
-    pub fn new(name: impl Into<String>, columns: Vec<Column>, primary_key: Vec<u16>) -> Table {
-        Table {
-            id: TableId(0),
-            name: name.into(),
-            version: 1,
-            columns,
-            distribution_key: primary_key.clone(),
-            primary_key,
-            copies: None,
-            indexes: Vec::new(),
-            comment: String::new(),
-            durability: None,
-        }
-    }
-
-    /// The same table, fully replicated; the catalog gives the copies' table its id.
-    #[must_use]
-    pub fn fully_replicated(self) -> Table {
-        Table { copies: Some(TableId(0)), ..self }
-    }
-
-    /// The index of the column of this name, whatever the case of its letters.
-    pub fn column_index(&self, name: &str) -> Option<u16> {
-        position_of_name(self.columns.iter().map(|column| &*column.name), name).map(|at| at as u16)
-    }
-
-    /// The place of the index of this name, whatever the case of its letters.
-    pub fn index_named(&self, name: &str) -> Option<usize> {
-        let name = name.to_lowercase();
-        self.indexes.iter().position(|index| index.name.to_lowercase() == name)
-    }
-
-    /// The columns that an index was declared with. Those of the index that orders the primary key are the key's.
-    pub fn key_columns<'t>(&'t self, index: &'t Index) -> &'t [u16] {
-        if index.columns.is_empty() { &self.primary_key } else { &index.columns }
-    }
-
-    /// The version of its newest column: the next one of the table, if that is to come.
-    pub fn newest_version(&self) -> u32 {
-        self.columns.last().map_or(0, |column| column.since).max(self.version)
-    }
-
-    /// Whether the definition makes sense.
-    ///
-    /// # Errors
-    /// What is wrong with it, and what would be right.
-    pub fn check(&self) -> Result<(), InvalidTable> {
-        TableDef::from_stored(self).check()
-    }
-}
 
 /// The position of a name among some that differ by more than the case of their letters.
 pub(crate) fn position_of_name<'n>(
@@ -615,7 +400,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    fn new(table: &TableDef, since: u32) -> Layout {
+    fn new(table: &Table, since: u32) -> Layout {
         let columns: Vec<StoredColumn<'_>> =
             table.stored_columns().filter(|column| column.is_in(since)).collect();
         let in_key = |column: u16| table.column(column).collation.is_binary();
@@ -696,17 +481,16 @@ pub(crate) enum Distribution {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Schema {
     table: Table,
-    def: TableDef,
+    /// What the table is for.
+    pub purpose: Purpose,
     /// With the columns of the next version, if that is to come.
     next: Option<Arc<Schema>>,
     /// By ascending `since`.
     layouts: Vec<Layout>,
     oldest_version: u32,
     has_unique: bool,
-    global_indexes: Vec<IndexId>,
+    has_entry_tables: bool,
     search_indexes: Vec<SearchIndex>,
-    /// The names of the invisible indexes.
-    invisible_indexes: Vec<String>,
     parts: Option<TableId>,
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
@@ -723,8 +507,6 @@ pub struct Schema {
     pub(crate) distribution: Distribution,
     /// Whether the distribution key is one integer column that PARTITION BY HASH names.
     is_spread: bool,
-    /// The name of the index, the column and the length of each prefix in a unique index.
-    unique_prefixes: Vec<(String, u16, u32)>,
 }
 
 impl Schema {
@@ -732,61 +514,35 @@ impl Schema {
     ///
     /// # Errors
     /// Those of [`Table::check`].
-    pub fn new(table: Table) -> Result<Schema, InvalidTable> {
-        Schema::with_def(TableDef::from_stored(&table), table)
-    }
-
-    /// Like [`Schema::new`], for a definition that has been built or changed.
-    ///
-    /// # Errors
-    /// Those of [`Table::check`].
-    pub fn of(def: &TableDef) -> Result<Schema, InvalidTable> {
-        // Decoding brings the facts that follow from names up to date.
-        Schema::new(def.to_stored())
-    }
-
-    /// `table` is the stored form of `def`.
-    pub(crate) fn with_def(mut def: TableDef, mut table: Table) -> Result<Schema, InvalidTable> {
-        def.check()?;
-        let version = def.newest_version();
-        let next =
-            || Schema::with_def(TableDef { version, ..def.clone() }, Table { version, ..table.clone() });
-        let next = (version > def.version).then(next).transpose()?.map(Arc::new);
+    pub fn new(mut table: Table) -> Result<Schema, InvalidTable> {
+        table.check()?;
+        let version = table.newest_version();
+        let next = (version > table.version).then(|| Schema::new(Table { version, ..table.clone() }));
+        let next = next.transpose()?.map(Arc::new);
         table.columns.retain(|column| column.since <= table.version);
-        def.columns.truncate(table.columns.len());
-        let oldest_version = def.oldest_version();
-        let mut versions: BTreeSet<u32> = def.columns.iter().map(|column| column.since.max(1)).collect();
-        versions.extend(def.dropped_columns.iter().flat_map(|column| [column.since, column.until]));
-        let layouts = versions.into_iter().map(|version| Layout::new(&def, version)).collect();
+        let oldest_version = table.oldest_version();
+        let mut versions: BTreeSet<u32> = table.columns.iter().map(|column| column.since.max(1)).collect();
+        versions.extend(table.dropped_columns.iter().flat_map(|column| [column.since, column.until]));
+        let layouts = versions.into_iter().map(|version| Layout::new(&table, version)).collect();
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
-        let global_indexes =
-            def.indexes.iter().filter(|index| index.is_global()).map(|index| index.id).collect();
+        let has_entry_tables = table.entry_table_ids().next().is_some();
         let search_indexes =
-            def.indexes.iter().filter_map(|index| SearchIndex::of(&def, index).ok().flatten()).collect();
-        let invisible = def.indexes.iter().filter(|index| index.is_invisible && !index.columns.is_empty());
-        let invisible_indexes = invisible.map(|index| index.name.clone()).collect();
+            table.indexes.iter().filter_map(|index| SearchIndex::of(&table, index).ok().flatten()).collect();
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
-        let is_spread = matches!(def.distribution_key[..], [only] if {
-            def.column(only).column_type.width().is_some() && def.column(only).is_spread
+        let is_spread = matches!(table.distribution_key[..], [only] if {
+            table.column(only).column_type.width().is_some() && table.column(only).is_spread
         });
-        let mut unique_prefixes = Vec::new();
-        for index in def.indexes.iter().filter(|index| index.is_unique()) {
-            for (&column, part) in index.columns.iter().zip(&index.parts) {
-                unique_prefixes.extend(part.prefix.map(|length| (index.name.clone(), column, length)));
-            }
-        }
         Ok(Schema {
+            purpose: table.purpose(),
             table,
-            def,
             next,
             layouts,
             oldest_version,
             has_unique,
-            global_indexes,
+            has_entry_tables,
             search_indexes,
-            invisible_indexes,
             parts,
             owns_parts,
             is_closed: false,
@@ -801,53 +557,18 @@ impl Schema {
             constraints,
             distribution,
             is_spread,
-            unique_prefixes,
         })
-    }
-
-    /// Its typed definition, without the columns that are to come.
-    #[inline]
-    pub fn def(&self) -> &TableDef {
-        &self.def
-    }
-
-    /// The column of [`Schema::def`] at this position.
-    #[inline]
-    pub fn column(&self, position: impl Into<usize>) -> &ColumnDef {
-        &self.def.columns[position.into()]
-    }
-
-    /// The definition of one of its indexes.
-    pub fn index_def(&self, index: &Index) -> Option<&IndexDef> {
-        self.def.indexes.iter().find(|own| own.name == index.name)
-    }
-
-    /// Whether one of its indexes covers only a prefix of some column.
-    pub fn has_prefix(&self, index: &Index) -> bool {
-        self.index_def(index).is_some_and(IndexDef::has_prefix)
     }
 
     /// The same schema for an internal table, whose name does not tell its purpose.
     #[must_use]
     pub(crate) fn with_purpose(self, purpose: Purpose) -> Schema {
-        self.changed(|schema| schema.def.purpose = purpose)
-    }
-
-    /// Whether its cold rows are kept on disk.
-    #[inline]
-    pub fn is_on_disk(&self) -> bool {
-        self.def.is_on_disk()
-    }
-
-    /// Whether its least recently used rows may be evicted.
-    #[inline]
-    pub fn is_cache(&self) -> bool {
-        self.def.is_cache()
+        self.changed(|schema| schema.purpose = purpose)
     }
 
     /// Whether it is a [hidden](crate::catalog::hidden) table.
     pub fn is_hidden(&self) -> bool {
-        self.def.purpose.is_hidden()
+        self.purpose.is_hidden()
     }
 
     /// Whether rows are placed by [`KeyHash::spread`](crate::placement::KeyHash::spread), as PARTITION BY HASH asks.
@@ -870,19 +591,13 @@ impl Schema {
     /// Whether SQL queries may use an index.
     #[inline]
     pub fn is_usable(&self, index: &Index) -> bool {
-        index.is_public() && !self.invisible_indexes.contains(&index.name)
+        index.is_public() && (!index.is_invisible || index.columns.is_empty())
     }
 
     /// Whether they may also read ranges of it.
     #[inline]
     pub fn has_ranges(&self, index: &Index) -> bool {
         self.is_usable(index) && self.search_index(index.id).is_none()
-    }
-
-    /// The length of the prefix by which a unique index compares this column; `None` if it compares whole values.
-    pub(crate) fn unique_prefix(&self, index: &Index, column: u16) -> Option<u32> {
-        let found = self.unique_prefixes.iter().find(|(name, at, _)| *at == column && *name == index.name);
-        found.map(|(.., length)| *length)
     }
 
     /// Changes this version and the next.
@@ -1046,7 +761,7 @@ impl Schema {
         if self.newest_layout().large.is_empty() { ROW_BYTES_MAX } else { LARGE_ROW_BYTES_MAX }
     }
 
-    /// [`TableDef::oldest_version`], which is computed once.
+    /// [`Table::oldest_version`], which is computed once.
     #[inline]
     pub fn oldest_version(&self) -> u32 {
         self.oldest_version
@@ -1068,19 +783,9 @@ impl Schema {
         self.has_unique
     }
 
-    /// Like [`IndexDef::is_global`], for a table that the catalog has numbered.
-    pub fn is_global(&self, index: &Index) -> bool {
-        self.global_indexes.contains(&index.id)
-    }
-
-    /// Like [`IndexDef::entry_table_id`], for a table that the catalog has numbered.
-    pub fn entry_table_id(&self, index: &Index) -> Option<TableId> {
-        index.entries.or(self.is_global(index).then_some(TableId(index.id.0)))
-    }
-
     /// Whether the table has a unique or global index, built or not.
     pub fn has_entry_tables(&self) -> bool {
-        self.has_unique || !self.global_indexes.is_empty()
+        self.has_entry_tables
     }
 
     /// Whether what is elsewhere follows from the table's rows: entries of unique or global indexes, copies.
@@ -1089,13 +794,9 @@ impl Schema {
     }
 
     /// The definition, without columns that are to come.
+    #[inline]
     pub fn table(&self) -> &Table {
         &self.table
-    }
-
-    /// The ordered index of this id.
-    pub fn index(&self, id: IndexId) -> Option<&Index> {
-        self.indexes.iter().find(|index| index.id == id)
     }
 
     /// Whether rows of equal distribution key may differ in their primary keys.
@@ -1121,6 +822,8 @@ impl Schema {
 
 impl ops::Deref for Schema {
     type Target = Table;
+
+    #[inline]
     fn deref(&self) -> &Table {
         &self.table
     }

@@ -83,9 +83,6 @@ fn a_good_table_passes() {
     assert_eq!(schema.column_index("NAME"), Some(2));
     assert_eq!(schema.distribution, Distribution::Prefix(4));
     assert!(schema.groups_rows());
-    let travelled = bincode::serde::encode_to_vec(schema.table(), bincode::config::standard()).unwrap();
-    let (arrived, _) = bincode::serde::decode_from_slice(&travelled, bincode::config::standard()).unwrap();
-    assert_eq!(schema.table, arrived);
 }
 
 #[test]

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{CatalogTable, Definitions, Purpose};
 use crate::{
     catalog::{
+        Table,
         constraint::{ForeignKey, Relation, TableConstraints},
         replication::Role,
-        schema::{InvalidTable, Schema, Table},
+        schema::{InvalidTable, Schema},
     },
     ids::TableId,
     row::value::Value,
@@ -62,7 +63,7 @@ impl Definitions {
     /// Those of [`Table::check`].
     pub fn schema(&self, table: &CatalogTable) -> Result<Schema, InvalidTable> {
         let activations = self.triggers(&table.name).iter().flat_map(|trigger| &trigger.activation);
-        Ok(Schema::with_def(table.def.clone(), table.stored.clone())?
+        Ok(Schema::new(table.table.clone())?
             .with_triggers(activations.map(|activation| activation.event).collect())
             .with_constraints(self.resolved_constraints(table))
             .with_role(self.role(table))
@@ -80,7 +81,7 @@ impl Definitions {
 
     /// The internal tables of a table: those of its indexes, its copies, its large values and its stamps.
     pub fn internal_tables(&self, table: &CatalogTable) -> Vec<Table> {
-        super::stored::internal_tables(table, &table.stored, table.parts, &self.replication)
+        super::stored::internal_tables(table, table.parts, &self.replication)
     }
 
     /// The schemas of a table and of its internal tables.
@@ -139,7 +140,7 @@ impl Definitions {
     /// The constraints of a table and the foreign keys that reference it; `None` if there are none.
     pub fn resolved_constraints(&self, table: &CatalogTable) -> Option<Arc<TableConstraints>> {
         let relation = |child: &CatalogTable, key: &ForeignKey| {
-            Relation::resolve(key, child, self.table(&key.parent).map(|parent| &parent.def)).map(Arc::new)
+            Relation::resolve(key, child, self.table(&key.parent).map(|parent| &parent.table)).map(Arc::new)
         };
         let mut to_parents: Vec<_> =
             table.constraints.foreign_keys.iter().filter_map(|key| relation(table, key)).collect();

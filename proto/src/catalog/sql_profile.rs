@@ -7,12 +7,9 @@ use minicbor::{Decode, Encode};
 
 use crate::{
     Durability,
-    catalog::{
-        CatalogTable, Definitions, Purpose,
-        globals::Globals,
-        schema::{Column, ColumnType, Table},
-    },
+    catalog::{CatalogTable, Column, Definitions, Purpose, Table, globals::Globals, schema::ColumnType},
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::TableId,
     message::Catalog,
     row::value::Value,
@@ -87,7 +84,7 @@ pub fn refused_as_read_only(what: &str) -> Error {
 impl Definitions {
     /// The settings that it holds.
     pub fn sql_settings(&self) -> SqlSettings {
-        self.sql.resolved(&self.globals, || Some(&self.table(SQL_SETTINGS_TABLE)?.stored))
+        self.sql.resolved(&self.globals, || Some(&self.table(SQL_SETTINGS_TABLE)?.table))
     }
 
     /// Converts the settings to the form of cluster version 25. A new cluster gets the InnoDB profile, and any other keeps its own.
@@ -118,6 +115,11 @@ impl SqlSettings {
     /// The profile that applies if neither a file nor `twofold config set` names one.
     pub fn default_profile(self) -> SqlProfile {
         self.initial_profile.unwrap_or(SqlProfile::Twofold)
+    }
+
+    /// The cluster version of the catalog that holds them.
+    pub(super) fn cluster_version(self) -> ClusterVersion {
+        if self.initial_profile.is_some() { ClusterVersion::V25 } else { ClusterVersion::V24 }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,7 +1,8 @@
 //! SQL views as the catalog stores them. Only API nodes interpret their queries.
 
 use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
+
+use crate::format::definition::Definition;
 
 /// Views of a cluster.
 pub const VIEWS_MAX: usize = 20_000;
@@ -9,7 +10,7 @@ pub const VIEWS_MAX: usize = 20_000;
 pub const VIEW_BYTES_MAX: usize = 256 << 10;
 
 /// A stored query.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct SqlView {
     /// In the same form and namespace as the names of tables.
     #[n(0)]
@@ -52,5 +53,18 @@ impl SqlView {
             &self.definer_host,
         ];
         texts.into_iter().chain(&self.columns).map(String::len).sum()
+    }
+}
+
+/// Its form is the same at all versions.
+impl Definition for SqlView {
+    type Old = SqlView;
+
+    fn from_old(old: SqlView) -> SqlView {
+        old
+    }
+
+    fn to_old(&self) -> SqlView {
+        self.clone()
     }
 }

@@ -3,17 +3,15 @@
 use std::{convert::Infallible, sync::Arc};
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Definitions, Header, IndexDef, TableDef};
+use super::{Definitions, Header, Index, Table};
 use crate::{
     catalog::{
         copies::copies_table,
         delta::TableEntry,
         replication::{Replication, stamps_table},
-        schema::Table,
     },
-    format::v3::Layout,
+    format::{ClusterVersion, definition::encoded_len_max, v3::Layout},
     ids::TableId,
     message::Catalog,
     row::large::parts_table,
@@ -37,22 +35,22 @@ pub(super) fn encoded_len(value: &impl Encode<()>) -> usize {
     counter.0
 }
 
-/// A [`Catalog`] repeats the table's ID as the key of up to three maps.
+/// At least a table's share of an encoded [`Catalog`], which repeats its ID as the key of up to three maps.
 pub(super) fn entry_bytes(entry: &TableEntry) -> usize {
-    encoded_len(entry) + 3 * encoded_len(&entry.table.id)
+    let TableEntry { table, first_id, parts, constraints } = entry;
+    encoded_len_max(table) + encoded_len(&(first_id, parts, constraints)) + 3 * encoded_len(&table.id)
 }
 
-/// The tables of a table's indexes, copies, large values and stamps, which have its durability. `stored` is the stored form of `table`.
+/// The tables of a table's indexes, copies, large values and stamps, which have its durability.
 pub(crate) fn internal_tables(
-    table: &TableDef,
-    stored: &Table,
+    table: &Table,
     parts: Option<TableId>,
     replication: &Replication,
 ) -> Vec<Table> {
-    let entries = table.indexes.iter().filter_map(IndexDef::entry_table);
-    let parts = parts.map(|id| parts_table(id).with_storage(table.storage));
-    let stamps = replication.active.get(&table.id).map(|active| stamps_table(stored, active.stamps));
-    let all = entries.chain(copies_table(stored)).chain(parts).chain(stamps);
+    let entries = table.indexes.iter().filter_map(Index::entry_table);
+    let parts = parts.map(|id| Table { storage: table.storage, ..parts_table(id) });
+    let stamps = replication.active.get(&table.id).map(|active| stamps_table(table, active.stamps));
+    let all = entries.chain(copies_table(table)).chain(parts).chain(stamps);
     all.map(|internal| Table { durability: table.durability, ..internal }).collect()
 }
 
@@ -125,7 +123,7 @@ impl From<&Catalog> for Definitions {
     }
 }
 
-impl<C> Encode<C> for Definitions {
+impl<C: AsRef<ClusterVersion>> Encode<C> for Definitions {
     fn encode<W: encode::Write>(
         &self,
         out: &mut Encoder<W>,
@@ -135,7 +133,7 @@ impl<C> Encode<C> for Definitions {
     }
 }
 
-impl<'b, C> Decode<'b, C> for Definitions {
+impl<'b, C: AsRef<ClusterVersion>> Decode<'b, C> for Definitions {
     fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<Definitions, decode::Error> {
         Ok(Definitions::from(&Catalog::decode(decoder, context)?))
     }
@@ -148,17 +146,5 @@ impl Layout for Definitions {
 
     fn read_v3(reader: &mut Reader<'_>) -> Result<Definitions, Malformed> {
         Ok(Definitions::from(&Catalog::read_v3(reader)?))
-    }
-}
-
-impl Serialize for Definitions {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.to_catalog().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Definitions {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Definitions, D::Error> {
-        Ok(Definitions::from(&Catalog::deserialize(deserializer)?))
     }
 }

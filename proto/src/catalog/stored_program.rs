@@ -1,9 +1,14 @@
-//! Stored procedures, functions and triggers as the catalog stores them. Only API nodes interpret their text.
+//! Stored procedures, functions, triggers and events as the catalog stores them. Only API nodes interpret their text.
 
 use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
 
-use crate::operation::OperationKind;
+use crate::{
+    format::{
+        ClusterVersion,
+        definition::{self, Current},
+    },
+    operation::OperationKind,
+};
 
 /// Stored programs of a cluster.
 pub const PROGRAMS_MAX: usize = 20_000;
@@ -11,9 +16,7 @@ pub const PROGRAMS_MAX: usize = 20_000;
 pub const PROGRAM_BYTES_MAX: usize = 1 << 20;
 
 /// The kinds of stored program. Each has its own namespace in a database.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize, Encode, Decode,
-)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
 pub enum ProgramKind {
     /// Runs when CALL names it.
     #[default]
@@ -25,6 +28,9 @@ pub enum ProgramKind {
     /// Runs when an SQL statement writes a row of its table.
     #[n(2)]
     Trigger,
+    /// Runs on a schedule.
+    #[n(3)]
+    Event,
 }
 
 impl ProgramKind {
@@ -34,12 +40,18 @@ impl ProgramKind {
             ProgramKind::Procedure => "PROCEDURE",
             ProgramKind::Function => "FUNCTION",
             ProgramKind::Trigger => "TRIGGER",
+            ProgramKind::Event => "EVENT",
         }
+    }
+
+    /// Whether it runs as a part of another statement, and so cannot commit, return rows or run prepared statements.
+    pub fn is_substatement(self) -> bool {
+        matches!(self, ProgramKind::Function | ProgramKind::Trigger)
     }
 }
 
 /// The kinds of write that fire triggers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub enum TriggerEvent {
     /// A row is added.
     #[n(0)]
@@ -102,7 +114,7 @@ impl FromIterator<TriggerEvent> for TriggerEvents {
 }
 
 /// When a trigger fires.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Activation {
     /// The table's name in the catalog. It follows renames.
     #[n(0)]
@@ -115,8 +127,53 @@ pub struct Activation {
     pub after: bool,
 }
 
+/// The time between two runs.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Period {
+    /// The value and the unit as they were declared.
+    #[n(0)]
+    pub declared: (String, String),
+    /// The same as a number of the smallest unit.
+    #[n(1)]
+    pub count: i64,
+    /// The unit of its interval.
+    #[n(2)]
+    pub unit: String,
+}
+
+/// When an event runs. Times are microseconds in UTC.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Schedule {
+    /// The time zone in which it was defined.
+    #[n(0)]
+    pub time_zone: String,
+    /// ENABLE.
+    #[n(1)]
+    pub is_enabled: bool,
+    /// ON COMPLETION PRESERVE.
+    #[n(2)]
+    pub is_preserved: bool,
+    /// The time of the first run.
+    #[n(3)]
+    pub starts: i64,
+    /// ENDS.
+    #[n(4)]
+    pub ends: Option<i64>,
+    /// `None` for an event that runs once.
+    #[n(5)]
+    pub period: Option<Period>,
+}
+
+impl Schedule {
+    /// Whether no run comes after `now`.
+    pub fn is_over(&self, now: i64) -> bool {
+        if self.period.is_some() { self.ends } else { Some(self.starts) }.is_some_and(|last| last <= now)
+    }
+}
+
 /// Identifies a stored program.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
+#[cbor(context_bound = "Current")]
 pub struct ProgramKey {
     /// The database.
     #[n(0)]
@@ -136,8 +193,9 @@ impl ProgramKey {
     }
 }
 
-/// A procedure, function or trigger.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+/// A procedure, function, trigger or event.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[cbor(context_bound = "Current")]
 pub struct StoredProgram {
     /// Its kind.
     #[n(0)]
@@ -196,6 +254,9 @@ pub struct StoredProgram {
     /// When it was last altered, in microseconds since 1970.
     #[n(18)]
     pub altered: i64,
+    /// Present for an event.
+    #[n(19)]
+    pub schedule: Option<Schedule>,
 }
 
 impl StoredProgram {
@@ -209,23 +270,25 @@ impl StoredProgram {
         self.kind == key.kind && self.database == key.database && self.name.to_lowercase() == key.name
     }
 
-    /// The size that [`PROGRAM_BYTES_MAX`] limits.
+    /// The size that [`PROGRAM_BYTES_MAX`] limits. It is the same at all cluster versions, so it counts a space after an event's name.
     pub fn bytes(&self) -> usize {
         [&self.name, &self.parameters, &self.returns, &self.body, &self.comment]
             .into_iter()
             .map(String::len)
-            .sum()
+            .sum::<usize>()
+            + usize::from(self.schedule.is_some())
     }
 }
 
 /// A change of the catalog's stored programs.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub enum ProgramChange {
     /// Adds a program. Fails with `TableExists` if its key is taken, and with `NoSuchTable` if a trigger's table is missing.
     #[n(0)]
     Create {
         /// The program.
-        #[n(0)]
+        #[cbor(n(0), with = "definition")]
         program: StoredProgram,
         /// The name of the trigger before which a new trigger fires. Without one, it fires last.
         #[n(1)]
@@ -235,15 +298,15 @@ pub enum ProgramChange {
     #[n(1)]
     Replace {
         /// The present definition.
-        #[n(0)]
+        #[cbor(n(0), with = "definition")]
         old: Box<StoredProgram>,
         /// The new one, with the same key.
-        #[n(1)]
+        #[cbor(n(1), with = "definition")]
         new: StoredProgram,
     },
     /// Removes a program. Fails with `NoSuchTable` if there is none.
     #[n(2)]
-    Drop(#[n(0)] ProgramKey),
+    Drop(#[cbor(n(0), with = "definition")] ProgramKey),
     /// Removes all programs of the database with this name.
     #[n(3)]
     DropAll(#[n(0)] String),

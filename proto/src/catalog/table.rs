@@ -2,13 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    ColumnDef, IndexDef, IndexRole,
-    legacy::{TableComment, TableRemainder},
-};
+use minicbor::{Decode, Encode};
+
+use super::{Column, Index, IndexRole, Purpose, TableComment, legacy::TableRemainder};
 use crate::{
     Durability,
-    catalog::{disk_table::Storage, schema::Index},
+    catalog::disk_table::Storage,
+    format::{
+        definition::{Current, is_default},
+        strict,
+    },
     ids::{IndexId, TableId},
     row::dropped_columns::DroppedColumn,
     search::{Method, centroids::Centroids},
@@ -17,141 +20,120 @@ use crate::{
 /// The name that SQL gives the index that orders the primary key.
 pub const PRIMARY: &str = "PRIMARY";
 
-/// What a table is for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Purpose {
-    /// An ordinary table.
-    #[default]
-    User,
-    /// A temporary table, or one that a statement is still filling. See [`crate::catalog::hidden`].
-    Hidden {
-        /// The lease that keeps it alive.
-        owner: u64,
-        /// Whether the binary log keeps its changes, because it is to get a name.
-        is_logged: bool,
-    },
-    /// It describes this cluster itself. A restore never replaces it, and it is writable on a standby.
-    ClusterLocal,
-    /// The keys of a Redis database.
-    RedisKeys,
-    /// The pages of its large values.
-    RedisPages,
-    /// Redis's scripts and subscriptions, or their pages.
-    RedisInternal,
-    /// The entries of a [unique](crate::catalog::unique) or [global](crate::catalog::global_index) index.
-    IndexEntries,
-}
-
-impl Purpose {
-    /// Whether it is [`Purpose::Hidden`].
-    pub fn is_hidden(self) -> bool {
-        matches!(self, Purpose::Hidden { .. })
-    }
-
-    /// The owner of a hidden table.
-    pub fn owner(self) -> Option<u64> {
-        if let Purpose::Hidden { owner, .. } = self { Some(owner) } else { None }
-    }
-
-    /// Whether it is [`Purpose::ClusterLocal`].
-    pub fn is_cluster_local(self) -> bool {
-        self == Purpose::ClusterLocal
-    }
-
-    /// Whether it holds data of Redis.
-    pub fn is_redis(self) -> bool {
-        matches!(self, Purpose::RedisKeys | Purpose::RedisPages | Purpose::RedisInternal)
-    }
-}
-
 /// The rows that belong to some logical partition, in the form in which data nodes test it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Coverage {
     /// Every row.
+    #[n(0)]
     All,
     /// The rows that do not violate this encoded CHECK condition.
-    Checked(Vec<u8>),
+    #[n(1)]
+    Checked(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
     /// Only SQL can evaluate the condition.
+    #[n(2)]
     OnlyInSql,
 }
 
 /// Rows that SQL no longer shows, and that are being deleted.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Purge {
     /// The SQL text of their condition.
+    #[n(0)]
     pub condition: String,
     /// An encoded CHECK condition that exactly those rows violate. Without one, data nodes assume that every row does.
+    #[cbor(n(1), with = "minicbor::bytes")]
     pub check: Option<Vec<u8>>,
     /// Whether their children stay as they are, because the statement ran without `foreign_key_checks`.
+    #[n(2)]
     pub skips_foreign_keys: bool,
-    /// The [`TableDef::partitioning`] before DROP PARTITION, which replicas keep until they have deleted the rows.
+    /// The [`Table::partitioning`] before DROP PARTITION, which replicas keep until they have deleted the rows.
+    #[n(3)]
     pub former_partitioning: Option<String>,
 }
 
 /// The default for the string columns of a table.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum DefaultCollation {
     /// They hold bytes.
+    #[n(0)]
     Binary,
     /// They hold text, in the collation with this SQL name.
-    Named(String),
+    #[n(1)]
+    Named(#[n(0)] String),
 }
 
-/// A table. [`Table`](crate::catalog::schema::Table) is its stored form.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TableDef {
+/// A table.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map, context_bound = "Current")]
+pub struct Table {
     /// Its ID.
+    #[n(0)]
     pub id: TableId,
     /// Its name, unique in the cluster.
+    #[n(1)]
     pub name: String,
-    /// What it is for. The stored form tells that by the name, so it follows a new name only when it is decoded again.
-    pub purpose: Purpose,
     /// The version of its schema, from 1. Each change of its columns raises it.
+    #[n(2)]
     pub version: u32,
     /// Its columns, followed by those of the next version.
-    pub columns: Vec<ColumnDef>,
+    #[n(3)]
+    pub columns: Vec<Column>,
     /// The columns that it has dropped since it was created or rebuilt, by ascending ordinal.
+    #[cbor(n(4), skip_if = "is_default")]
     pub dropped_columns: Vec<DroppedColumn>,
     /// The positions of the columns by which rows are stored, in the key's order.
+    #[n(5)]
     pub primary_key: Vec<u16>,
     /// Those of them that place a row, in the same order.
+    #[n(6)]
     pub distribution_key: Vec<u16>,
     /// Its indexes.
-    pub indexes: Vec<IndexDef>,
+    #[n(7)]
+    pub indexes: Vec<Index>,
     /// The centroids of its vector indexes, by their [generations](crate::search::Method::Vector).
+    #[cbor(n(8), with = "crate::search::centroids::stored")]
     pub centroids: BTreeMap<u32, Arc<Centroids>>,
     /// The table of its [copies](crate::catalog::copies), if it is fully replicated.
+    #[n(9)]
     pub copies: Option<TableId>,
     /// Where its rows are kept.
+    #[cbor(n(10), skip_if = "is_default")]
     pub storage: Storage,
     /// The durability of requests that choose none; `None` follows the cluster.
+    #[cbor(n(11), decode_with = "strict")]
     pub durability: Option<Durability>,
     /// Its SQL comment.
+    #[cbor(n(12), skip_if = "is_default")]
     pub comment: TableComment,
     /// `None` if it is that of the first text column.
+    #[cbor(n(13), decode_with = "strict")]
     pub default_collation: Option<DefaultCollation>,
     /// The SQL text of PARTITION BY, for logical partitions.
+    #[n(14)]
     pub partitioning: Option<String>,
     /// The rows that have one of those partitions. A table has it once it is created or altered at cluster version 24.
+    #[cbor(n(15), decode_with = "strict")]
     pub coverage: Option<Coverage>,
     /// The SQL text of the time at which a row expires.
+    #[n(16)]
     pub expiry: Option<String>,
     /// The rows that DROP or TRUNCATE PARTITION has removed, until all of them are deleted.
+    #[n(17)]
     pub purge: Option<Purge>,
     /// The index that an ALTER TABLE has added, until that statement publishes its constraints.
+    #[n(18)]
     pub pending_index: Option<String>,
-    /// What the codec must store again.
+    /// The parts of an older stored form that have no field.
+    #[cbor(n(19), skip_if = "is_default")]
     pub remainder: TableRemainder,
 }
 
-impl TableDef {
+impl Table {
     /// A table that is to be created, whose rows are placed by the whole primary key.
-    pub fn new(name: impl Into<String>, columns: Vec<ColumnDef>, primary_key: Vec<u16>) -> TableDef {
-        let name = name.into();
-        TableDef {
+    pub fn new(name: impl Into<String>, columns: Vec<Column>, primary_key: Vec<u16>) -> Table {
+        Table {
             id: TableId(0),
-            purpose: Purpose::of(&name),
-            name,
+            name: name.into(),
             version: 1,
             columns,
             dropped_columns: Vec::new(),
@@ -173,10 +155,27 @@ impl TableDef {
         }
     }
 
+    /// The same table, fully replicated. The catalog gives the table of the copies its ID.
+    #[must_use]
+    pub fn fully_replicated(self) -> Table {
+        Table { copies: Some(TableId(0)), ..self }
+    }
+
+    /// The same table as a disk table.
+    #[must_use]
+    pub fn on_disk(self) -> Table {
+        Table { storage: Storage::Disk, ..self }
+    }
+
+    /// What it is for.
+    pub fn purpose(&self) -> Purpose {
+        Purpose::of(&self.name)
+    }
+
     /// The column at this position.
     #[inline]
-    pub fn column(&self, position: u16) -> &ColumnDef {
-        &self.columns[usize::from(position)]
+    pub fn column(&self, position: impl Into<usize>) -> &Column {
+        &self.columns[position.into()]
     }
 
     /// The position of the column with this name, whatever the case of its letters.
@@ -191,7 +190,8 @@ impl TableDef {
     }
 
     /// The index with this ID.
-    pub fn index(&self, id: IndexId) -> Option<&IndexDef> {
+    #[inline]
+    pub fn index(&self, id: IndexId) -> Option<&Index> {
         self.indexes.iter().find(|index| index.id == id)
     }
 
@@ -217,7 +217,7 @@ impl TableDef {
     }
 
     /// The columns that users see, with their positions.
-    pub fn shown_columns(&self) -> impl Iterator<Item = (usize, &ColumnDef)> {
+    pub fn shown_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
         self.columns.iter().enumerate().filter(|(_, column)| !column.is_hidden)
     }
 
@@ -242,13 +242,13 @@ impl TableDef {
         self.key_prefixes().map_or(stored, |index| &index.columns)
     }
 
-    /// The index that has the options of [`TableDef::declared_key`].
-    pub fn primary_index(&self) -> Option<&IndexDef> {
+    /// The index that has the options of [`Table::declared_key`].
+    pub fn primary_index(&self) -> Option<&Index> {
         let ordering = || self.indexes.iter().find(|index| index.name == PRIMARY && index.columns.is_empty());
         self.key_prefixes().or_else(ordering)
     }
 
-    fn key_prefixes(&self) -> Option<&IndexDef> {
+    fn key_prefixes(&self) -> Option<&Index> {
         self.indexes.iter().find(|index| index.role == IndexRole::KeyPrefixes)
     }
 
@@ -257,12 +257,12 @@ impl TableDef {
         if index.columns.is_empty() { &self.primary_key } else { &index.columns }
     }
 
-    /// The indexes that users see beside the primary key, by their [ranks](TableDef::index_rank).
-    pub fn shown_indexes(&self) -> impl Iterator<Item = &IndexDef> {
-        let is_shown = |index: &&IndexDef| {
+    /// The indexes that users see beside the primary key, by their [ranks](Table::index_rank).
+    pub fn shown_indexes(&self) -> impl Iterator<Item = &Index> {
+        let is_shown = |index: &&Index| {
             index.is_public() && !index.columns.is_empty() && index.role == IndexRole::Declared
         };
-        let mut shown: Vec<&IndexDef> = self.indexes.iter().filter(is_shown).collect();
+        let mut shown: Vec<&Index> = self.indexes.iter().filter(is_shown).collect();
         shown.sort_by_key(|index| self.index_rank(index));
         shown.into_iter()
     }
@@ -271,25 +271,22 @@ impl TableDef {
     pub fn index_rank(&self, index: &Index) -> u8 {
         match index.is_unique() {
             true => index.columns.iter().any(|&at| self.column(at).nullable).into(),
-            false => {
-                let own = self.indexes.iter().find(|own| own.name == index.name);
-                2 + u8::from(matches!(own.and_then(IndexDef::search_method), Some(Method::Words(_))))
-            }
+            false => 2 + u8::from(matches!(index.search_method(), Some(Method::Words(_)))),
         }
     }
 
     /// The indexes of a changed definition that have no ID yet, and so have to be built.
-    pub fn added_indexes(&self) -> impl Iterator<Item = &IndexDef> {
+    pub fn added_indexes(&self) -> impl Iterator<Item = &Index> {
         self.indexes.iter().filter(|index| index.id.0 == 0 && !index.columns.is_empty())
     }
 
     /// Whether any of its indexes is global.
     pub(crate) fn has_global_index(&self) -> bool {
-        self.indexes.iter().any(IndexDef::is_global)
+        self.indexes.iter().any(Index::is_global)
     }
 
     /// The IDs of the entry tables of its unique and global indexes.
     pub fn entry_table_ids(&self) -> impl Iterator<Item = TableId> {
-        self.indexes.iter().filter_map(IndexDef::entry_table_id)
+        self.indexes.iter().filter_map(Index::entry_table_id)
     }
 }

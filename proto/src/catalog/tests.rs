@@ -3,10 +3,11 @@ use proptest::{collection, prelude::*};
 use super::*;
 use crate::{
     catalog::{
+        Column,
         constraint::{ForeignKey, ReferentialAction},
         delta::CatalogDelta,
         replication::Standby,
-        schema::{Column, ColumnType},
+        schema::ColumnType,
         sql_view::SqlView,
     },
     format::{self, ClusterVersion},

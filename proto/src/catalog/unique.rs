@@ -10,7 +10,10 @@
 //! is so because another row has it.
 
 use crate::{
-    catalog::schema::{Column, ColumnType, Index, IndexState, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, IndexState, Schema},
+    },
     error::{Error, ErrorCode},
     ids::{PartitionId, TableId},
     limits::KEY_BYTES_MAX,
@@ -52,14 +55,14 @@ pub fn encode_entry_key<'v>(
     out: &mut Vec<u8>,
 ) -> Result<bool, Refusal> {
     let start = out.len();
-    for (&column, value) in index.columns.iter().zip(values) {
+    for (position, (&column, value)) in index.columns.iter().zip(values).enumerate() {
         if value.is_null() {
             return Ok(false);
         }
         let definition = schema.column(column);
         let fault = Refusal::of_column(column);
         let value = definition.fit_key(value).map_err(&fault)?;
-        match schema.unique_prefix(index, column) {
+        match index.part(position).prefix.filter(|_| index.is_unique()) {
             Some(length) => encode_column(definition, &prefix(&value, length as usize), out),
             None => encode_column(definition, &value, out),
         }
@@ -303,8 +306,7 @@ pub fn entry_changes(
     let Some(row) = before.or(after).map(RowRef::key) else { return Ok(()) };
     let (mut old, mut new) = (Vec::new(), Vec::new());
     for index in &schema.indexes {
-        let Some(table) = schema.entry_table_id(index).filter(|_| index.state != IndexState::Announced)
-        else {
+        let Some(table) = index.entry_table_id().filter(|_| index.state != IndexState::Announced) else {
             continue;
         };
         if before.zip(after).is_some_and(|(before, after)| before.has_entry_of(after, &index.columns)) {

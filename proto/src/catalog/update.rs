@@ -23,6 +23,7 @@ const TAG_BYTE: u8 = 0xc0 | TAG as u8;
 
 /// Turns one catalog into another, including the parts that a [`CatalogDelta`] ignores.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Update {
     #[n(0)]
     delta: CatalogDelta,
@@ -68,7 +69,8 @@ impl Update {
     /// # Panics
     /// Never: writing to a vector cannot fail.
     pub fn to_bytes(&self) -> Vec<u8> {
-        minicbor::to_vec(Tagged::<TAG, _>::new(self)).expect("writing to a vector cannot fail")
+        minicbor::to_vec_with(Tagged::<TAG, _>::new(self), &mut { self.delta.version })
+            .expect("writing to a vector cannot fail")
     }
 
     /// Reads [`Update::to_bytes`].
@@ -76,7 +78,9 @@ impl Update {
     /// # Errors
     /// If the bytes are not an update.
     pub fn parse(bytes: &[u8]) -> Result<Update, Malformed> {
-        minicbor::decode(bytes).map(Tagged::<TAG, _>::into_value).map_err(|_| Malformed("catalog update"))
+        minicbor::decode_with(bytes, &mut ClusterVersion::default())
+            .map(Tagged::<TAG, _>::into_value)
+            .map_err(|_| Malformed("catalog update"))
     }
 }
 

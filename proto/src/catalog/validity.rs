@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ColumnDef, DeclaredType, TableDef};
+use super::{Column, DeclaredType, Table};
 use crate::{
     catalog::schema::{Family, InvalidTable, NAME_BYTES_MAX, SCHEMA_VERSIONS_MAX},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX},
@@ -12,7 +12,7 @@ use crate::{
 /// Bytes of what columns that were added later hold in rows of before, together: each row gets them when it is changed.
 const INITIAL_BYTES_MAX: usize = 1 << 16;
 
-impl TableDef {
+impl Table {
     /// Whether the definition makes sense.
     ///
     /// # Errors
@@ -85,6 +85,9 @@ impl TableDef {
             }
             if index.is_unique() && index.columns.is_empty() {
                 return fault("a unique index needs at least one column".to_owned());
+            }
+            if (index.is_global() || index.search_method().is_some()) && index.columns.is_empty() {
+                return fault("a global or search index needs at least one column".to_owned());
             }
             let mut bytes = 0;
             for (position, &column) in index.columns.iter().enumerate() {
@@ -170,7 +173,7 @@ impl TableDef {
     }
 }
 
-fn check_column(column: &ColumnDef) -> Result<(), String> {
+fn check_column(column: &Column) -> Result<(), String> {
     if column.name.is_empty() || column.name.len() > NAME_BYTES_MAX {
         return Err(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", column.name.len()));
     }

@@ -6,10 +6,10 @@ use minicbor::{Decode, Encode};
 
 use crate::{
     catalog::{
-        CatalogTable, ColumnDef, Definitions, Purpose, TableDef,
+        CatalogTable, Column, Definitions, Purpose, Table,
         constraint::split_name,
         mysql_replication::{default_bytes, is_logged, set_record},
-        schema::{ColumnType, Table},
+        schema::ColumnType,
     },
     error::{Error, ErrorCode},
     message::Catalog,
@@ -94,13 +94,13 @@ pub fn is_mysql_timestamp(value: &ValueRef<'_>) -> bool {
 }
 
 /// The TIMESTAMP columns that users see, with their positions.
-pub fn timestamp_columns(table: &TableDef) -> impl Iterator<Item = (u16, &ColumnDef)> {
-    let is_shown = |column: &ColumnDef| column.column_type == ColumnType::Timestamp && !column.is_hidden;
+pub fn timestamp_columns(table: &Table) -> impl Iterator<Item = (u16, &Column)> {
+    let is_shown = |column: &Column| column.column_type == ColumnType::Timestamp && !column.is_hidden;
     (0..).zip(&table.columns).filter(move |(_, column)| is_shown(column))
 }
 
 /// The error for a value that is not [`is_mysql_timestamp`].
-pub fn refused_timestamp(table: &TableDef, column: &ColumnDef) -> Error {
+pub fn refused_timestamp(table: &Table, column: &Column) -> Error {
     let text = format!(
         "column `{}` of table `{}` takes only TIMESTAMP values from 1970-01-01 00:00:01 to 2038-01-19 03:14:07 UTC \
          while its database has a way back to MySQL",
@@ -112,7 +112,7 @@ pub fn refused_timestamp(table: &TableDef, column: &ColumnDef) -> Error {
 impl Definitions {
     /// The old servers that replicate from this cluster.
     pub fn way_backs(&self) -> WayBacks {
-        WayBacks::described_by(self.table(WAY_BACK_TABLE).map(|table| &table.stored))
+        WayBacks::described_by(self.table(WAY_BACK_TABLE).map(|table| &table.table))
     }
 
     /// Checks that the way back can carry a table, which had the definition `old`.
@@ -121,7 +121,7 @@ impl Definitions {
     /// If it has a default that MySQL lacks, or has been renamed into a moved database.
     pub fn check_way_back(&self, old: Option<&CatalogTable>, table: &CatalogTable) -> Result<(), Error> {
         let way_backs = self.way_backs();
-        if old.is_some_and(|old| old.stored == table.stored)
+        if old.is_some_and(|old| old.table == table.table)
             || way_backs.carrier(split_name(&table.name).0).is_none()
         {
             return Ok(());

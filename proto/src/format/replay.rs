@@ -3,25 +3,25 @@
 //! A stored Raft log can hold such a change. It must fail again when the log is replayed, or later tables would get other IDs.
 
 use crate::{
-    catalog::{ColumnDef, IndexDef, TableDef},
+    catalog::{Column, Index, Table},
     limits::KEY_BYTES_MAX,
     row::collation::{Collation, Strength},
 };
 
 /// Names a feature of `table` that a cluster of this version lacked, with the version that introduced it.
-pub(super) fn missing_feature(version: u16, table: &TableDef) -> Option<(&'static str, u16)> {
+pub(super) fn missing_feature(version: u16, table: &Table) -> Option<(&'static str, u16)> {
     if version >= 23 {
         return None;
     }
     let column = |at: &u16| table.column(*at);
     // Versions before 9 counted four bytes for a character of any character set.
-    let is_long = |index: &IndexDef| {
+    let is_long = |index: &Index| {
         let wide =
-            index.columns.iter().map(|at| ColumnDef { collation: Collation::Binary, ..column(at).clone() });
+            index.columns.iter().map(|at| Column { collation: Collation::Binary, ..column(at).clone() });
         wide.enumerate().map(|(position, wide)| wide.key_bytes(index.part(position).prefix)).sum::<usize>()
             > KEY_BYTES_MAX
     };
-    let has_strength = |column: &ColumnDef| column.collation.strength() > Strength::Primary;
+    let has_strength = |column: &Column| column.collation.strength() > Strength::Primary;
     let has_float_key = table.primary_key.iter().any(|at| column(at).column_type.is_float());
     let features = [
         (23, table.purge.is_some().then_some("an unfinished DROP PARTITION")),

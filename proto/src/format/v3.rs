@@ -9,11 +9,13 @@ use std::{
     ops::Range,
 };
 
+use super::definition::Definition;
 use crate::{
     catalog::{
+        Column, Index, Table,
         constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
         redefine::{Redefinition, ViewRename},
-        schema::{Column, ColumnType, Index, IndexState, Table},
+        schema::{ColumnType, IndexState},
         sql_view::SqlView,
         stored_program::{Activation, ProgramChange, ProgramKey, ProgramKind, StoredProgram, TriggerEvent},
     },
@@ -130,11 +132,6 @@ v3_structs! {
     PastView { number, restart, members } later { topology };
     View { number, restart, members, history, cuts, rebuilt_from, leases } later { topology };
 
-    Column { name, column_type, collation, nullable, default, initial, since, declared, comment };
-    Index { id, name, columns, state, entries };
-    Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment } later {
-        durability
-    };
     FailedBuild { table, index, error };
     Catalog { version, tables, next_table, failed_builds } later {
         views, first_ids, parts, constraints, closed, programs, identity, replication, globals, sql
@@ -144,7 +141,7 @@ v3_structs! {
     StoredProgram {
         kind, database, name, parameters, returns, body, activation, definer_user, definer_host, invoker, deterministic,
         data_access, comment, sql_mode, client_charset, collation, database_collation, created, altered
-    };
+    } later { schedule };
     Activation { table, event, after };
     ProgramKey { database, kind, name };
     Swap { old, shadow, name, constraints };
@@ -172,7 +169,7 @@ v3_enums! {
     IndexState { 0 Announced, 1 DeleteOnly, 2 Building { since }, 3 Public, 4 Withdrawn, 5 Leaving };
     CheckState { 0 NotEnforced, 1 Adding, 2 Enabling, 3 Enforced };
     ReferentialAction { 0 NoAction, 1 Restrict, 2 Cascade, 3 SetNull, 4 SetDefault };
-    ProgramKind { 0 Procedure, 1 Function, 2 Trigger };
+    ProgramKind { 0 Procedure, 1 Function, 2 Trigger, 3 Event };
     TriggerEvent { 0 Insert, 1 Update, 2 Delete };
     ProgramChange { 0 Create { program, precedes }, 1 Replace { old, new }, 2 Drop(key), 3 DropAll(database) };
     CatalogChange {
@@ -196,6 +193,23 @@ v3_enums! {
         51 Replication, 52 TopologyRefused, 53 DiskFull, 54 RowDamaged, 55 HasTrigger
     };
 }
+
+/// Definitions have the layout of their old form.
+macro_rules! definitions {
+    ($($type:ty),*) => {$(
+        impl Layout for $type {
+            fn write_v3(&self, out: &mut Vec<u8>) {
+                self.to_old().write_v3(out);
+            }
+
+            fn read_v3(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+                Layout::read_v3(reader).map(Self::from_old)
+            }
+        }
+    )*};
+}
+
+definitions!(Table, Column, Index);
 
 /// Scalars are delegated to the pinned bincode.
 macro_rules! scalars {

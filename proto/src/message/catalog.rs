@@ -6,24 +6,21 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{
-        TableDef, internal_tables,
-        schema::{Column, Index, Table},
-        sql_profile::SqlSettings,
-        sql_view::SqlView,
-    },
+    catalog::{Column, Index, Table, internal_tables, sql_profile::SqlSettings, sql_view::SqlView},
     error::Error,
+    format::{ClusterVersion, definition},
     ids::{IndexId, TableId, ViewNumber},
 };
 
 /// The schemas.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Catalog {
     /// Grows with every change.
     #[n(0)]
     pub version: u64,
     /// The tables, by id.
-    #[n(1)]
+    #[cbor(n(1), with = "definition")]
     pub tables: Vec<Table>,
     /// The id of the next table or index.
     #[n(2)]
@@ -33,36 +30,28 @@ pub struct Catalog {
     pub failed_builds: Vec<FailedBuild>,
     /// The SQL views. No view has the name of a table.
     #[cbor(n(4), default)]
-    #[serde(skip)]
     pub views: Vec<SqlView>,
     /// For each table that has been truncated, by its present ID: the ID with which it was created.
     #[cbor(n(5), default)]
-    #[serde(skip)]
     pub first_ids: std::collections::BTreeMap<TableId, TableId>,
     /// For each table that has needed one, the table of the parts of its [large values](crate::row::large).
     #[cbor(n(6), default)]
-    #[serde(skip)]
     pub parts: std::collections::BTreeMap<TableId, TableId>,
     /// The constraints of each table that has any.
     #[cbor(n(7), default)]
-    #[serde(skip)]
     pub constraints: std::collections::BTreeMap<TableId, crate::catalog::constraint::Constraints>,
     /// The tables that refuse locks and writes during the cutover of a rebuild. Each has the shadow that is to replace it, or
     /// `None` if it is such a replacement.
     #[cbor(n(9), default)]
-    #[serde(skip)]
     pub closed: std::collections::BTreeMap<TableId, Option<TableId>>,
-    /// The stored procedures, functions and triggers. Triggers fire in this order.
-    #[cbor(n(10), default)]
-    #[serde(skip)]
+    /// The stored procedures, functions, triggers and events. Triggers fire in this order.
+    #[cbor(n(10), default, with = "definition")]
     pub programs: Vec<crate::catalog::stored_program::StoredProgram>,
     /// A random number that identifies the cluster in stream positions. It is 0 until the first change at cluster version 10.
     #[cbor(n(11), default)]
-    #[serde(skip)]
     pub identity: u64,
     /// The cluster's role in replication.
     #[cbor(n(12), default)]
-    #[serde(skip)]
     pub replication: crate::catalog::replication::Replication,
     /// The values of SET GLOBAL. Requires cluster version 25.
     #[cbor(
@@ -71,11 +60,9 @@ pub struct Catalog {
         encode_with = "Encode::encode",
         is_nil = "crate::catalog::globals::Globals::is_empty"
     )]
-    #[serde(skip)]
     pub globals: crate::catalog::globals::Globals,
     /// `sql_profile` and `read_only`, from cluster version 25. Read them with [`SqlSettings::of`].
     #[cbor(n(14), default, encode_with = "Encode::encode", is_nil = "SqlSettings::is_empty")]
-    #[serde(skip)]
     pub sql: SqlSettings,
 }
 
@@ -97,8 +84,8 @@ impl Catalog {
     /// All tables that have rows, including the internal ones for unique indexes, copies, large values and stamps.
     pub fn stored(&self) -> impl Iterator<Item = Cow<'_, Table>> {
         self.tables.iter().flat_map(|table| {
-            let (def, parts) = (TableDef::from_stored(table), self.parts.get(&table.id).copied());
-            let internal = internal_tables(&def, table, parts, &self.replication).into_iter();
+            let parts = self.parts.get(&table.id).copied();
+            let internal = internal_tables(table, parts, &self.replication).into_iter();
             std::iter::once(Cow::Borrowed(table)).chain(internal.map(Cow::Owned))
         })
     }
@@ -115,7 +102,8 @@ impl Catalog {
 }
 
 /// A change of the catalog.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct CatalogReq {
     /// Comes back in the answer.
     #[n(0)]
@@ -126,11 +114,12 @@ pub struct CatalogReq {
 }
 
 /// A change of the catalog.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub enum CatalogChange {
     /// Create this table; id and version are filled in.
     #[n(0)]
-    CreateTable(#[n(0)] Table),
+    CreateTable(#[cbor(n(0), with = "definition")] Table),
     /// Drop the table of this name.
     #[n(1)]
     DropTable(#[n(0)] String),
@@ -141,7 +130,7 @@ pub enum CatalogChange {
         #[n(0)]
         table: String,
         /// The index.
-        #[n(1)]
+        #[cbor(n(1), with = "definition")]
         index: Index,
     },
     /// Drop an index, built or not.
@@ -174,7 +163,7 @@ pub enum CatalogChange {
         #[n(0)]
         table: String,
         /// The columns.
-        #[n(1)]
+        #[cbor(n(1), with = "definition")]
         columns: Vec<Column>,
     },
     /// From the management leader alone: all that are in this view know this catalog, so what comes in steps takes its next one: versions
@@ -211,7 +200,7 @@ pub enum CatalogChange {
     #[n(11)]
     CreateConstrained {
         /// The table, as for [`CatalogChange::CreateTable`].
-        #[n(0)]
+        #[cbor(n(0), with = "definition")]
         table: Table,
         /// Its constraints.
         #[n(1)]
@@ -270,10 +259,11 @@ pub enum CatalogChange {
 }
 
 /// See [`CatalogChange::SwapTable`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Swap {
     /// The table that is dropped. The change is refused unless it still has this definition.
-    #[n(0)]
+    #[cbor(n(0), with = "definition")]
     pub old: Table,
     /// The table that replaces it.
     #[n(1)]

@@ -8,6 +8,7 @@ use super::Catalog;
 use crate::{
     config::ClusterConfig,
     error::Error,
+    format::ClusterVersion,
     ids::{Epoch, Incarnation, IndexId, NodeId, ViewNumber},
     time::Duration,
     view::View,
@@ -100,7 +101,8 @@ pub struct GoneOrd {
 }
 
 /// What a data node knows of the register, from its memory or its disk, whatever is newer.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct RegisterConf {
     /// The newest view.
     #[n(0)]

@@ -193,7 +193,7 @@ impl Schema {
 mod tests {
     use super::*;
     use crate::{
-        catalog::schema::{Column, ColumnType, Table},
+        catalog::{Column, Table, schema::ColumnType},
         row::{collation::Collation, encode_row},
     };
 

@@ -486,7 +486,7 @@ fn condition_holds(
             let order = match (&get(*column)?, value) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => {
                     let definition =
-                        current.and_then(|row| row.row.schema().def().columns.get(usize::from(*column)));
+                        current.and_then(|row| row.row.schema().columns.get(usize::from(*column)));
                     let collation = definition.map_or(Collation::Binary, |column| column.collation);
                     Some(collation.compare(text, other))
                 }

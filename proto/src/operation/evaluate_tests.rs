@@ -1,5 +1,5 @@
 use crate::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     ids::{Epoch, TableId},
     operation::{
         Columns, Operation,

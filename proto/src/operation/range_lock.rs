@@ -129,7 +129,10 @@ impl<'a> Release<'a> {
 mod tests {
     use super::*;
     use crate::{
-        catalog::schema::{Column, ColumnType, Schema, Table},
+        catalog::{
+            Column, Table,
+            schema::{ColumnType, Schema},
+        },
         ids::TableId,
         operation::{LockMode, Operation},
         placement::KeyHash,

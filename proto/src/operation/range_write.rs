@@ -176,7 +176,7 @@ impl RangeResult {
 mod tests {
     use super::*;
     use crate::{
-        catalog::schema::{Column, ColumnType, Table},
+        catalog::{Column, Table, schema::ColumnType},
         ids::TableId,
         operation::{range_lock::LockedRange, reply},
     };

@@ -125,7 +125,7 @@ impl Refusal {
         if let Some(key) = key {
             text += &format!(", key {}", key_text(schema, key));
         }
-        let column = self.column.and_then(|index| schema.def().columns.get(usize::from(index)));
+        let column = self.column.and_then(|index| schema.columns.get(usize::from(index)));
         if let Some(column) = column {
             text += &format!(", column `{}`", column.name);
         }

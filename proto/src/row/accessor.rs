@@ -167,7 +167,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        catalog::schema::{Column, ColumnType::*, Table},
+        catalog::{Column, Table, schema::ColumnType::*},
         row::{encode_row, value::ValueRef},
     };
 

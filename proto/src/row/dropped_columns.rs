@@ -1,30 +1,36 @@
 //! Columns that a table has dropped without rewriting its rows. See `docs/internals/schema-changes.md`.
 //!
 //! The definition has no trace of them but their places in older rows, so the remaining columns are renumbered. A request names
-//! columns by number, and is therefore refused if its schema version precedes the [latest drop](TableDef::oldest_version).
+//! columns by number, and is therefore refused if its schema version precedes the [latest drop](Table::oldest_version).
 
-use crate::catalog::{ColumnDef, TableDef};
+use minicbor::{Decode, Encode};
+
+use crate::catalog::{Column, Table};
 
 /// The most columns that a table can drop before it has to be rebuilt.
 pub(crate) const DROPPED_COLUMNS_MAX: usize = 256;
 
 /// The place of a dropped column in the rows that still have it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct DroppedColumn {
     /// Its position among all columns that the table has ever had.
+    #[n(0)]
     pub ordinal: u16,
     /// The bytes of a value; `None` if they vary.
+    #[n(1)]
     pub width: Option<u8>,
     /// The first schema version that has it.
+    #[n(2)]
     pub since: u32,
     /// The first later one that does not.
+    #[n(3)]
     pub until: u32,
 }
 
 /// One of the columns that a table has ever had.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoredColumn<'t> {
-    Present(&'t ColumnDef),
+    Present(&'t Column),
     Dropped(DroppedColumn),
 }
 
@@ -42,7 +48,7 @@ impl StoredColumn<'_> {
     }
 }
 
-impl TableDef {
+impl Table {
     /// Its columns in the order of their values in rows, including the dropped ones.
     pub(crate) fn stored_columns(&self) -> impl Iterator<Item = StoredColumn<'_>> {
         let (mut present, mut dropped) = (self.columns.iter(), self.dropped_columns.iter().peekable());
@@ -65,20 +71,20 @@ impl TableDef {
     }
 
     /// The position of each column in another definition of the same table, if that has the column.
-    pub fn positions_in(&self, other: &TableDef) -> Vec<Option<u16>> {
+    pub fn positions_in(&self, other: &Table) -> Vec<Option<u16>> {
         let others = other.ordinals();
         self.ordinals().iter().map(|ordinal| others.binary_search(ordinal).ok().map(|at| at as u16)).collect()
     }
 
     /// The positions of the columns that a later definition lacks.
-    pub fn columns_dropped_by(&self, later: &TableDef) -> Vec<u16> {
+    pub fn columns_dropped_by(&self, later: &Table) -> Vec<u16> {
         (0..).zip(self.positions_in(later)).filter_map(|(at, kept)| kept.is_none().then_some(at)).collect()
     }
 
     /// Its next version, without the columns at these ascending positions. Without any, it stays as it is.
     ///
     /// Returns `None` if something refers to such a column by its number, or the table has dropped too many.
-    pub fn without_columns(&self, positions: &[u16]) -> Option<TableDef> {
+    pub fn without_columns(&self, positions: &[u16]) -> Option<Table> {
         let mut table = self.clone();
         if positions.is_empty() {
             return Some(table);
@@ -92,14 +98,13 @@ impl TableDef {
         }
         table.version += 1;
         for at in positions.iter().rev().map(|&at| usize::from(at)) {
-            let (ordinal, ColumnDef { column_type, since, .. }) =
-                (*ordinals.get(at)?, table.columns.remove(at));
+            let (ordinal, Column { column_type, since, .. }) = (*ordinals.get(at)?, table.columns.remove(at));
             let width = column_type.width().map(|width| width as u8);
             dropped.push(DroppedColumn { ordinal, width, since, until: table.version });
         }
         dropped.sort_unstable_by_key(|column| column.ordinal);
         table.dropped_columns = dropped;
-        let keys = table.indexes.iter_mut().map(|index| &mut index.index.columns);
+        let keys = table.indexes.iter_mut().map(|index| &mut index.columns);
         for column in keys.chain([&mut table.primary_key, &mut table.distribution_key]).flatten() {
             *column -= positions.binary_search(column).err()? as u16;
         }
@@ -127,23 +132,26 @@ mod tests {
 
     use super::*;
     use crate::{
-        catalog::schema::{ColumnType, Index, Schema},
+        catalog::{
+            Index,
+            schema::{ColumnType, Schema},
+        },
         row::{Accessor, RowEditor, RowRef, check_row, encode_row, large::Reference, value::Value},
     };
 
     const TEXT: ColumnType = ColumnType::Text { max_chars: 5000 };
 
-    fn table() -> TableDef {
+    fn table() -> Table {
         let types = [TEXT, ColumnType::I64, ColumnType::I32, TEXT, ColumnType::F64, TEXT];
-        let columns = (0..).zip(types).map(|(at, kind)| match ColumnDef::new(format!("c{at}"), kind) {
+        let columns = (0..).zip(types).map(|(at, kind)| match Column::new(format!("c{at}"), kind) {
             key if at == 2 => key,
-            other => ColumnDef { nullable: true, ..other },
+            other => Column { nullable: true, ..other },
         });
-        TableDef::new("t", columns.collect(), vec![2])
+        Table::new("t", columns.collect(), vec![2])
     }
 
     /// A value that tells its column, and is NULL if the column's bit of `nulls` is set.
-    fn value_of(column: &ColumnDef, nulls: u32) -> Value {
+    fn value_of(column: &Column, nulls: u32) -> Value {
         let number: u32 = column.name[1..].parse().unwrap();
         match column.column_type {
             _ if column.nullable && nulls >> (number % 32) & 1 == 1 => Value::Null,
@@ -162,19 +170,19 @@ mod tests {
             let (mut table, mut rows) = (table(), Vec::new());
             for (number, (adds, at)) in (6..).zip(steps) {
                 let values: Vec<Value> = table.columns.iter().map(|column| value_of(column, nulls)).collect();
-                rows.push((table.version, encode_row(&Schema::of(&table).unwrap(), &values).unwrap()));
+                rows.push((table.version, encode_row(&Schema::new(table.clone()).unwrap(), &values).unwrap()));
                 if adds {
                     table.version += 1;
-                    let column = ColumnDef::new(format!("c{number}"), [TEXT, ColumnType::I32][usize::from(at % 2)]);
-                    table.columns.push(ColumnDef { since: table.version, nullable: true, ..column });
+                    let column = Column::new(format!("c{number}"), [TEXT, ColumnType::I32][usize::from(at % 2)]);
+                    table.columns.push(Column { since: table.version, nullable: true, ..column });
                 } else {
                     table = table.without_columns(&[at]).unwrap_or(table);
                 }
             }
-            let schema = Schema::of(&table).unwrap();
+            let schema = Schema::new(table.clone()).unwrap();
             for (version, (key, body)) in rows {
-                let value = |column: &ColumnDef| if column.since > version { Value::Null } else { value_of(column, nulls) };
-                let expected: Vec<Value> = schema.def().columns.iter().map(value).collect();
+                let value = |column: &Column| if column.since > version { Value::Null } else { value_of(column, nulls) };
+                let expected: Vec<Value> = schema.columns.iter().map(value).collect();
                 let row = check_row(&schema, version, &key, &body).unwrap();
                 prop_assert_eq!(row.check_readable(), Ok(()));
                 prop_assert_eq!(&row.values().unwrap(), &expected);
@@ -198,10 +206,10 @@ mod tests {
 
     #[test]
     fn references_survive_in_a_row_with_dropped_values() {
-        let old = Schema::of(&table()).unwrap();
-        let values: Vec<Value> = old.def().columns.iter().map(|column| value_of(column, 0)).collect();
+        let old = Schema::new(table()).unwrap();
+        let values: Vec<Value> = old.columns.iter().map(|column| value_of(column, 0)).collect();
         let (key, body) = encode_row(&old, &values).unwrap();
-        let schema = Schema::of(&old.def().without_columns(&[0, 5]).unwrap()).unwrap();
+        let schema = Schema::new(old.without_columns(&[0, 5]).unwrap()).unwrap();
         let reference = Reference { session: 1, number: 2, length: 3 };
         let body = RowRef::new(&schema, 1, &key, &body).unwrap().with_references(&[(2, reference)]).unwrap();
         let mut erased = Vec::new();
@@ -212,7 +220,7 @@ mod tests {
 
     #[test]
     fn keys_are_renumbered_and_keep_their_columns() {
-        let old = TableDef { indexes: vec![Index::new("i", vec![4, 1]).into()], ..table() };
+        let old = Table { indexes: vec![Index::new("i", vec![4, 1]).into()], ..table() };
         for used in [1, 2, 4, 6] {
             assert_eq!(old.without_columns(&[used]), None);
         }
@@ -221,6 +229,6 @@ mod tests {
         assert_eq!((new.version, new.oldest_version(), old.columns_dropped_by(&new)), (2, 2, vec![0, 3]));
         let newest = new.without_columns(&[3]).unwrap();
         assert_eq!(newest.positions_in(&old), [Some(1), Some(2), Some(4)]);
-        assert!(TableDef { version: 2, ..newest }.check().is_err());
+        assert!(Table { version: 2, ..newest }.check().is_err());
     }
 }

@@ -17,8 +17,8 @@ use std::ops::Bound;
 
 use crate::{
     catalog::{
-        ColumnDef, TableDef,
-        schema::{ColumnType, Index, Schema, Table},
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
     },
     limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX},
     operation::result::{Refusal, ResultCode},
@@ -37,7 +37,7 @@ pub fn truncation(table: &Table, index: &Index) -> Option<usize> {
     truncation_of(index, |at| table.columns[usize::from(at)].column_type)
 }
 
-impl TableDef {
+impl Table {
     /// See [`truncation`].
     pub fn truncation(&self, index: &Index) -> Option<usize> {
         truncation_of(index, |at| self.column(at).column_type)
@@ -51,7 +51,7 @@ fn truncation_of(index: &Index, type_of: impl Fn(u16) -> ColumnType) -> Option<u
 }
 
 /// A value as an index with this [`truncation`] holds it.
-fn truncated<'v>(column: &ColumnDef, value: ValueRef<'v>, truncation: Option<usize>) -> ValueRef<'v> {
+fn truncated<'v>(column: &Column, value: ValueRef<'v>, truncation: Option<usize>) -> ValueRef<'v> {
     let Some(length) = truncation else { return value };
     let mut key = match &value {
         ValueRef::Text(text) => {
@@ -101,7 +101,7 @@ pub fn encode_entry(
 }
 
 /// Appends a value that the column has given, or has taken.
-pub(crate) fn encode_column(column: &ColumnDef, value: &ValueRef<'_>, out: &mut Vec<u8>) {
+pub(crate) fn encode_column(column: &Column, value: &ValueRef<'_>, out: &mut Vec<u8>) {
     if column.nullable {
         out.push(if value.is_null() { NULL } else { NOT_NULL });
     }
@@ -337,9 +337,9 @@ mod tests {
     use super::*;
     use crate::{
         catalog::{
-            IndexDef, PartOptions,
+            Column, Index, PartOptions,
             schema::{
-                Column, ColumnType,
+                ColumnType,
                 tests::{FOLDED, column, comparable, fitting_value},
             },
         },
@@ -503,10 +503,10 @@ mod tests {
             start in proptest::sample::select(vec![0, 250, 2000]), run in "[aß \u{301}]", ends in ["[asß \t]{0,9}", "[asß \t]{0,9}"],
         ) {
             let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collation(collation);
-            let mut table = TableDef::from_stored(&Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]));
+            let mut table = Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]);
             let parts = vec![PartOptions { prefix: Some(5), descending: false }];
-            table.indexes.push(IndexDef { parts, ..Index::new("i", vec![0]).into() });
-            let schema = Schema::of(&table).unwrap();
+            table.indexes.push(Index { parts, ..Index::new("i", vec![0]) });
+            let schema = Schema::new(table).unwrap();
             let [row, bound] = ends.map(|end| run.repeat(start) + &end);
             let order = collation.compare(&row, &bound);
             let bound = Value::from(bound);

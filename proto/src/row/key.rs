@@ -9,7 +9,7 @@ use std::{borrow::Cow, ops::Range};
 
 use crate::{
     catalog::{
-        ColumnDef,
+        Column,
         schema::{ColumnType, Distribution, Family, Schema},
     },
     limits::KEY_BYTES_MAX,
@@ -72,8 +72,7 @@ pub fn distribution_hash(schema: &Schema, key: &[u8]) -> Result<KeyHash, Malform
 /// The values of the key's columns, in the primary key's order; of text of which it has only the sort key, a text that is equal.
 pub fn decode_key(schema: &Schema, key: &[u8]) -> Result<Vec<Value>, Malformed> {
     let columns = schema.primary_key.iter().map(|&index| schema.column(index));
-    let value =
-        |(column, value): (&ColumnDef, Result<ValueRef<'_>, _>)| Ok(shown(column, value?).into_owned());
+    let value = |(column, value): (&Column, Result<ValueRef<'_>, _>)| Ok(shown(column, value?).into_owned());
     columns.zip(KeyReader::new(schema, key)).map(value).collect()
 }
 
@@ -148,7 +147,7 @@ fn encode_columns(
 
 /// Appends one value, no NULL, which [`ColumnType::fit`] gave: bytes that compare as the values do. A binary value in place of text
 /// is its sort key.
-pub(crate) fn encode_value(column: &ColumnDef, value: &ValueRef<'_>, raw: bool, out: &mut Vec<u8>) {
+pub(crate) fn encode_value(column: &Column, value: &ValueRef<'_>, raw: bool, out: &mut Vec<u8>) {
     let column_type = column.column_type;
     if let (Family::Int | Family::UInt, Some(integer)) = (column_type.family(), value.as_integer()) {
         return encode_integer(column_type, integer as u64, out);
@@ -274,7 +273,7 @@ impl<'a> KeyReader<'a> {
 
     /// The next column, and its encoded bytes.
     #[inline]
-    fn take_column(&mut self) -> Result<(&'a ColumnDef, &'a [u8]), Malformed> {
+    fn take_column(&mut self) -> Result<(&'a Column, &'a [u8]), Malformed> {
         let index = *self.schema.primary_key.get(self.position).ok_or(BAD_KEY)?;
         let column = self.schema.column(index);
         self.position += 1;
@@ -319,7 +318,7 @@ impl<'a> Iterator for KeyReader<'a> {
 
 /// The value of a column that stands escaped at the beginning, for people, and what is behind it.
 pub(crate) fn split_value<'a>(
-    column: &ColumnDef,
+    column: &Column,
     bytes: &'a [u8],
 ) -> Result<(ValueRef<'a>, &'a [u8]), Malformed> {
     let length = column.column_type.width().map_or_else(|| escaped_length(bytes), Ok)?;
@@ -332,7 +331,7 @@ pub(crate) fn split_value<'a>(
 }
 
 /// A text that has this sort key, if the value is one.
-fn shown<'a>(column: &ColumnDef, value: ValueRef<'a>) -> ValueRef<'a> {
+fn shown<'a>(column: &Column, value: ValueRef<'a>) -> ValueRef<'a> {
     match value {
         ValueRef::Binary(key) if column.column_type.family() == Family::Text => {
             ValueRef::from(column.collation.text_of_key(&key))
@@ -341,7 +340,7 @@ fn shown<'a>(column: &ColumnDef, value: ValueRef<'a>) -> ValueRef<'a> {
     }
 }
 
-fn decode_bytes<'a>(column: &ColumnDef, bytes: Cow<'a, [u8]>) -> Result<ValueRef<'a>, Malformed> {
+fn decode_bytes<'a>(column: &Column, bytes: Cow<'a, [u8]>) -> Result<ValueRef<'a>, Malformed> {
     if column.column_type.family() == Family::Binary || !column.collation.is_binary() {
         return Ok(ValueRef::Binary(bytes));
     }
@@ -510,8 +509,7 @@ mod tests {
     #[test]
     fn partition_by_hash_spreads_consecutive_ids() {
         let mut table = key_table(&[ColumnType::I32, ColumnType::I8], Some(vec![0])).table().clone();
-        table.columns[0] =
-            ColumnDef { is_spread: true, ..ColumnDef::from_stored(&table.columns[0]) }.to_stored();
+        table.columns[0].is_spread = true;
         let schema = Schema::new(table).unwrap();
         let partition = |id: i64| {
             let hash = distribution_hash(&schema, &key(&schema, &[Value::Int(id), Value::Int(7)])).unwrap();

@@ -11,7 +11,8 @@
 
 use crate::{
     catalog::{
-        schema::{Column, ColumnType, Schema, Table},
+        Column, Table,
+        schema::{ColumnType, Schema},
         unique::EntryChange,
     },
     ids::TableId,

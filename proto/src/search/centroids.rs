@@ -174,3 +174,36 @@ impl Centroids {
         Some(if lists.is_empty() { vec![0] } else { lists.into_iter().map(|(list, _)| list).collect() })
     }
 }
+
+/// The encoding of a table's centroids: the generation, dimensions, metric and text of each set.
+pub(crate) mod stored {
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use minicbor::{
+        Decoder, Encoder,
+        decode::Error,
+        encode::{Error as EncodeError, Write},
+    };
+
+    use super::{Centroids, Metric};
+
+    type Sets = BTreeMap<u32, Arc<Centroids>>;
+
+    pub fn encode<C, W: Write>(
+        sets: &Sets,
+        out: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), EncodeError<W::Error>> {
+        let all =
+            sets.iter().map(|(generation, set)| (generation, set.dimensions, set.metric, set.to_text()));
+        out.encode(all.collect::<Vec<_>>()).map(drop)
+    }
+
+    pub fn decode<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Sets, Error> {
+        let read = |(generation, dimensions, metric, text): (u32, u32, Metric, &str)| {
+            let set = Centroids::parse(text, dimensions as usize, metric);
+            Ok((generation, Arc::new(set.ok_or_else(|| Error::message("invalid centroids"))?)))
+        };
+        decoder.decode::<Vec<_>>()?.into_iter().map(read).collect()
+    }
+}

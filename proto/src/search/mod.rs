@@ -1,6 +1,6 @@
 //! Search indexes: inverted indexes from terms to rows. See `docs/internals/search-indexes.md`.
 //!
-//! An index is a search index if its [method](IndexDef::method) is a [`Method`]. [`SearchIndex`] derives a row's
+//! An index is a search index if its [method](Index::method) is a [`Method`]. [`SearchIndex`] derives a row's
 //! terms from its values. Workers and API nodes share this code, so both find the same terms.
 
 pub mod centroids;
@@ -12,13 +12,15 @@ pub mod words;
 use std::{fmt, sync::Arc};
 
 pub use self::request::{Search, SearchTerm, TERMS_MAX};
+use minicbor::{Decode, Encode};
+
 use self::{
     centroids::Centroids,
     vector::Metric,
     words::{Parser, Tokenizer},
 };
 use crate::{
-    catalog::{DeclaredType, IndexDef, LongSize, TableDef, schema::ColumnType},
+    catalog::{DeclaredType, Index, LongSize, Table, schema::ColumnType},
     ids::IndexId,
     row::{RowRef, value::ValueRef},
     wire::Reader,
@@ -30,20 +32,26 @@ pub const UNINDEXED: &[u8] = b"";
 pub const TEXT_BYTES_MAX: usize = 256 << 10;
 
 /// The kinds of search index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Method {
     /// FULLTEXT.
-    Words(Parser),
+    #[n(0)]
+    Words(#[n(0)] Parser),
     /// A multi-valued index. One of its columns is hidden, and holds the [elements] of an array.
+    #[n(1)]
     Array,
     /// VECTOR INDEX.
+    #[n(2)]
     Vector {
         /// The distance that it serves.
+        #[n(0)]
         metric: Metric,
-        /// Names its centroids among the [table's](TableDef::centroids); 0 if it has none yet.
+        /// Names its centroids among the [table's](Table::centroids); 0 if it has none yet.
+        #[n(1)]
         generation: u32,
     },
     /// SPATIAL. It has no entries.
+    #[n(3)]
     Spatial,
 }
 
@@ -65,7 +73,7 @@ impl Method {
     }
 }
 
-/// Its text in the stored form of an index.
+/// Its text in an index of cluster version 24.
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -108,7 +116,7 @@ impl SearchIndex {
     ///
     /// # Errors
     /// What is wrong with its definition.
-    pub fn of(table: &TableDef, index: &IndexDef) -> Result<Option<SearchIndex>, &'static str> {
+    pub fn of(table: &Table, index: &Index) -> Result<Option<SearchIndex>, &'static str> {
         let Some(method) = index.search_method() else { return Ok(None) };
         let column = |at: &u16| table.column(*at);
         let (mut columns, first) = (index.columns.clone(), column(&index.columns[0]));

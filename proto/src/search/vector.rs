@@ -1,5 +1,7 @@
 //! Values of `VECTOR(n)`, and their distances. A value is `n` finite 32-bit floats, little-endian.
 
+use minicbor::{Decode, Encode};
+
 /// The most dimensions of a vector, as in MySQL and MariaDB.
 pub const DIMENSIONS_MAX: usize = 16_383;
 /// Bytes of one component.
@@ -23,13 +25,16 @@ pub fn dimensions(vector: &[u8]) -> Option<usize> {
 }
 
 /// A measure of how far apart two vectors are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Metric {
     /// The length of their difference.
+    #[n(0)]
     Euclidean,
     /// One minus the cosine of their angle.
+    #[n(1)]
     Cosine,
     /// Their inner product. Unlike the others, it grows with similarity.
+    #[n(2)]
     Dot,
 }
 

@@ -4,6 +4,8 @@
 
 use std::{ops::RangeInclusive, sync::LazyLock};
 
+use minicbor::{Decode, Encode};
+
 use super::word_chars::is_word_char;
 use crate::row::collation::Collation;
 
@@ -27,11 +29,13 @@ static STOP_KEYS: LazyLock<Vec<Vec<Vec<u8>>>> = LazyLock::new(|| {
 });
 
 /// A way to split text.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Parser {
     /// Into words.
+    #[n(0)]
     Default,
     /// Into overlapping pairs of characters, for languages that do not separate words.
+    #[n(1)]
     Ngram,
 }
 

@@ -157,7 +157,7 @@ impl Engine {
     async fn create_views(&self) {
         for view in twofold_sql_bind::redis::views() {
             let change = CatalogChange::CreateView { view, replace: false };
-            if let Answer::Failed(failure) = self.cluster.submit(Request::Change(change)).await
+            if let Answer::Failed(failure) = self.cluster.submit(Request::Change(change.into())).await
                 && failure.error.code != ErrorCode::TableExists
             {
                 break;
@@ -177,7 +177,7 @@ impl Engine {
             for table in [pages, layout::heads_table(db)] {
                 if self.cluster.table(&table.name).is_none()
                     && let Answer::Failed(failure) =
-                        self.cluster.submit(Request::Change(CatalogChange::CreateTable(table))).await
+                        self.cluster.submit(Request::Change(CatalogChange::CreateTable(table).into())).await
                     && ![ErrorCode::TableExists, ErrorCode::OutcomePending].contains(&failure.error.code)
                 {
                     error = failure.error;

@@ -2,8 +2,9 @@
 
 use twofold_proto::{
     catalog::{
+        Column, Table,
         replication::Role,
-        schema::{Column, ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::{Error, ErrorCode},
     limits::{KEY_BYTES_MAX as ROW_KEY_BYTES_MAX, ROW_BYTES_MAX},

@@ -8,7 +8,7 @@ use twofold_expr::{
     declared::{Computed, Declared},
     types::SqlType,
 };
-use twofold_proto::catalog::{ColumnDef, TableDef, schema::ColumnType};
+use twofold_proto::catalog::{self, schema::ColumnType};
 use twofold_sql_accounts::name::{TableName, quoted};
 
 /// A statement that writes rows takes no further one once it has this length.
@@ -59,7 +59,7 @@ pub(crate) fn collation_id(name: &str) -> Option<u16> {
 }
 
 impl Column {
-    fn new(stored: usize, column: &ColumnDef) -> Column {
+    fn new(stored: usize, column: &catalog::Column) -> Column {
         let declared = Declared::of(column);
         let is_text = matches!(column.column_type, ColumnType::Text { .. });
         let id =
@@ -97,7 +97,7 @@ impl Column {
 
 impl Table {
     /// Describes a stored table.
-    pub fn new(table: &TableDef) -> Table {
+    pub fn new(table: &catalog::Table) -> Table {
         let columns: Vec<Column> =
             table.shown_columns().map(|(at, column)| Column::new(at, column)).collect();
         let shown = |stored: &[u16]| -> Option<Vec<usize>> {

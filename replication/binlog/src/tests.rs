@@ -4,11 +4,7 @@ use std::sync::Arc;
 
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
-    catalog::{
-        TableDef,
-        mysql_replication::BinaryLog,
-        schema::{Column, ColumnType, Table},
-    },
+    catalog::{Column, Table, mysql_replication::BinaryLog, schema::ColumnType},
     ids::TableId,
     message::Catalog,
     row::value::Value,
@@ -90,7 +86,7 @@ fn outcome(upstream: Upstream, status: &[u8], database: &str, text: &str) -> Str
 }
 
 fn change(events: &mut Events, kind: RowsKind, rows: &[[i64; 2]]) {
-    let (encoder, mut images) = (TableEncoder::new(&TableDef::from_stored(&table())), Vec::new());
+    let (encoder, mut images) = (TableEncoder::new(&table()), Vec::new());
     rows.iter().for_each(|row| encoder.put_row(&row.map(Value::Int), &mut images));
     events.rows(&encoder, kind, &images);
 }

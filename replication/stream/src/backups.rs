@@ -1,7 +1,7 @@
 //! The cluster's record of its latest backups, for monitoring.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     error::Error,
     row::value::Value,
     time::ClusterTime,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    catalog::{TableDef, schema::Schema},
+    catalog::schema::Schema,
     error::Error,
     ids::TableId,
     message::{Catalog, Image},
@@ -17,9 +17,8 @@ pub(crate) struct Eraser(BTreeMap<TableId, Schema>);
 
 impl Eraser {
     pub fn new(catalog: &Catalog, selected: &BTreeSet<TableId>) -> Result<Eraser, Error> {
-        let tables = catalog.tables.iter().filter(|table| {
-            selected.contains(&table.id) && TableDef::from_stored(table).oldest_version() > 1
-        });
+        let tables =
+            catalog.tables.iter().filter(|table| selected.contains(&table.id) && table.oldest_version() > 1);
         tables.map(|table| Ok((table.id, rows::schema(table.clone())?))).collect::<Result<_, _>>().map(Eraser)
     }
 

@@ -8,7 +8,7 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
-    catalog::{TableDef, delta::CatalogDelta},
+    catalog::delta::CatalogDelta,
     error::{Error, ErrorCode},
     format,
     ids::{Epoch, TableId, TableSet, ViewNumber},
@@ -295,11 +295,7 @@ impl<H: Host> Feed<H> {
         let tables = (self.selection)(&catalog);
         let delta = Box::new(CatalogDelta::between(&self.catalog, &catalog));
         for new in delta.tables.iter().map(|entry| &entry.table).filter(|_| self.copies_after_drops) {
-            if self
-                .catalog
-                .table_by_id(new.id)
-                .is_some_and(|old| old.version < TableDef::from_stored(new).oldest_version())
-            {
+            if self.catalog.table_by_id(new.id).is_some_and(|old| old.version < new.oldest_version()) {
                 self.tables.remove(&new.id);
             }
         }

@@ -151,7 +151,7 @@ pub async fn patch(
         edit(&mut wanted)?;
         let mut delta = CatalogDelta::between(&current, &wanted);
         let has_more = delta.truncate(PATCH_BYTES);
-        match ask(host, Request::Change(CatalogChange::Patch(delta.to_bytes()))).await {
+        match ask(host, Request::Change(CatalogChange::Patch(delta.to_bytes()).into())).await {
             Answer::Catalog(_) if has_more => {}
             Answer::Catalog(_) => return Ok(wanted),
             other => retries.after(host, failure(other)).await?,

@@ -4,7 +4,10 @@
 use std::{convert::Infallible, time::Duration};
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     error::Error,
     operation::{Operation, OperationKind},
     row::{collation::Collation, value::ValueRef},

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Table,
         constraint::{CheckState, Constraints, split_name},
         delta::TableEntry,
         hidden::hidden_name,
         replication::COUNTERS_TABLE,
-        schema::{Schema, Table},
+        schema::Schema,
     },
     error::Error,
     ids::{Epoch, TableId},
@@ -41,7 +41,7 @@ pub fn everything(catalog: &Catalog) -> BTreeSet<TableId> {
         .iter()
         .filter(|table| !table.purpose().is_cluster_local() || table.name == COUNTERS_TABLE);
     let with_internal = |table: &Table| {
-        TableDef::from_stored(table)
+        table
             .entry_table_ids()
             .chain(catalog.parts.get(&table.id).copied())
             .chain([table.id])
@@ -57,9 +57,9 @@ pub(crate) fn is_built_in(name: &str) -> bool {
 
 /// A source table without the parts of unfinished statements, except for indexes that are being built.
 pub(crate) fn settled(source: &Catalog, table: &Table) -> TableEntry {
-    let mut def = TableDef { version: table.newest_version(), ..TableDef::from_stored(table) };
+    let mut def = Table { version: table.newest_version(), ..table.clone() };
     def.indexes.retain(|index| !index.state.is_going());
-    let mut entry = TableEntry { table: def.to_stored(), first_id: None, ..source.entry(table) };
+    let mut entry = TableEntry { table: def, first_id: None, ..source.entry(table) };
     let Constraints { checks, foreign_keys, .. } = &mut entry.constraints;
     foreign_keys.retain(|key| !key.is_pending);
     checks.retain(|check| check.state != CheckState::Adding);

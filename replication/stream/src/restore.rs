@@ -10,7 +10,7 @@ use std::{
 
 use twofold_proto::{
     catalog::{
-        Purpose, TableDef,
+        Purpose,
         constraint::split_name,
         delta::TableEntry,
         globals::Globals,
@@ -106,9 +106,7 @@ impl Objects {
             globals: (choice.is_everything() && !source.globals.is_empty()).then(|| source.globals.clone()),
         };
         for entry in &mut objects.tables {
-            let mut table = TableDef::from_stored(&entry.table);
-            table.indexes.retain(|index| index.is_public());
-            entry.table = table.to_stored();
+            entry.table.indexes.retain(|index| index.is_public());
         }
         let found: BTreeSet<(&str, &str)> = objects.names().into_iter().map(split_name).collect();
         if let Some(table) = choice.tables.iter().find(|name| !found.contains(&split_name(name))) {

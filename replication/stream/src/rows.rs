@@ -8,7 +8,7 @@ use twofold_cluster_client::request::{
 };
 use twofold_proto::{
     Durability,
-    catalog::schema::{Schema, Table},
+    catalog::{Table, schema::Schema},
     error::{Error, ErrorCode},
     ids::Epoch,
     limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
@@ -55,7 +55,7 @@ pub async fn ensure_table(host: &impl Host, definition: Table) -> Result<Schema,
             return schema(table.clone());
         }
         if let Answer::Failed(failure) =
-            ask(host, Request::Change(CatalogChange::CreateTable(definition.clone()))).await
+            ask(host, Request::Change(CatalogChange::CreateTable(definition.clone()).into())).await
         {
             let is_race = failure.error.code == ErrorCode::TableExists;
             let code = if is_race { ErrorCode::StaleSchema } else { failure.error.code };

@@ -1,114 +1,64 @@
 //! Events. See `docs/reference/sql-events.md`.
 
-pub(crate) mod legacy;
-
 use twofold_expr::{
     error::{SqlError, codes},
     interval::{self, Unit},
     time_zone::TimeZone,
     value::Datum,
 };
-use twofold_proto::catalog::stored_program::StoredProgram;
+use twofold_proto::catalog::stored_program::{Period, Schedule, StoredProgram};
 use twofold_sql_accounts::name::quoted;
 
 /// One second in microseconds.
 pub const SECOND: i64 = 1_000_000;
 
-/// An event of the catalog.
-#[derive(Clone, Debug)]
-pub struct Event<'p> {
-    /// Its name within its database.
-    pub name: &'p str,
-    /// When it runs.
-    pub schedule: Schedule,
-    /// The procedure that has its body, definer and other properties.
-    pub(crate) program: &'p StoredProgram,
-}
-
 pub(crate) fn unknown(event: &str) -> SqlError {
     SqlError::new(codes::UNKNOWN_EVENT, format!("Unknown event '{event}'"))
 }
 
-/// The time between two runs.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Period {
-    /// The value and the unit as they were declared.
-    pub declared: (String, String),
-    /// The same as a number of the smallest unit.
-    pub count: i64,
-    /// The unit of its interval.
-    pub unit: String,
+fn zone(schedule: &Schedule) -> TimeZone {
+    TimeZone::parse(&schedule.time_zone).unwrap_or_default()
 }
 
-/// Times are microseconds in UTC.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Schedule {
-    /// The time zone in which it was defined.
-    pub time_zone: String,
-    /// ENABLE.
-    pub is_enabled: bool,
-    /// ON COMPLETION PRESERVE.
-    pub is_preserved: bool,
-    /// The time of the first run.
-    pub starts: i64,
-    /// ENDS.
-    pub ends: Option<i64>,
-    /// `None` for an event that runs once.
-    pub period: Option<Period>,
+/// A time as the event's zone has it.
+fn local(schedule: &Schedule, at: i64) -> Datum {
+    Datum::DateTime(zone(schedule).local(at - at.rem_euclid(SECOND)))
 }
 
-impl Schedule {
-    fn zone(&self) -> TimeZone {
-        TimeZone::parse(&self.time_zone).unwrap_or_default()
-    }
-
-    /// A time as the event's zone has it.
-    pub fn local(&self, at: i64) -> Datum {
-        Datum::DateTime(self.zone().local(at - at.rem_euclid(SECOND)))
-    }
-
-    /// The latest time of a run that is not after `now`. Days and longer units follow the local calendar.
-    pub fn latest_run(&self, now: i64) -> Option<i64> {
-        let now = self.ends.map_or(now, |ends| ends.min(now));
-        let Some(period) = self.period.as_ref().filter(|_| now >= self.starts) else {
-            return Some(self.starts).filter(|at| *at <= now);
-        };
-        let unit = Unit::from_name(&period.unit)?;
-        let zone = if unit.is_of_days() { self.zone() } else { TimeZone::default() };
-        let first = zone.local(self.starts);
-        let periods = interval::between(first, zone.local(now), unit) / period.count;
-        // The end of a shorter month counts as a whole period.
-        let run = |periods: i64| {
-            Some(zone.instant(interval::later(first, periods.checked_mul(period.count)?, unit)?))
-        };
-        [periods + 1, periods, periods - 1]
-            .into_iter()
-            .filter_map(run)
-            .find(|at| (self.starts..=now).contains(at))
-    }
-
-    /// Whether no run comes after `now`.
-    pub fn is_over(&self, now: i64) -> bool {
-        if self.period.is_some() { self.ends } else { Some(self.starts) }.is_some_and(|last| last <= now)
-    }
+/// The latest time of a run that is not after `now`. Days and longer units follow the local calendar.
+pub fn latest_run(schedule: &Schedule, now: i64) -> Option<i64> {
+    let now = schedule.ends.map_or(now, |ends| ends.min(now));
+    let Some(period) = schedule.period.as_ref().filter(|_| now >= schedule.starts) else {
+        return Some(schedule.starts).filter(|at| *at <= now);
+    };
+    let unit = Unit::from_name(&period.unit)?;
+    let zone = if unit.is_of_days() { zone(schedule) } else { TimeZone::default() };
+    let first = zone.local(schedule.starts);
+    let periods = interval::between(first, zone.local(now), unit).checked_div(period.count)?;
+    // The end of a shorter month counts as a whole period.
+    let run =
+        |periods: i64| Some(zone.instant(interval::later(first, periods.checked_mul(period.count)?, unit)?));
+    [periods + 1, periods, periods - 1]
+        .into_iter()
+        .filter_map(run)
+        .find(|at| (schedule.starts..=now).contains(at))
 }
 
 /// The statement that creates an event on a server without time zone tables, and the offset from UTC under which it must run. That
 /// is the offset of the event's zone at its first run. `None` for any other program.
 pub fn portable_statement(program: &StoredProgram) -> Option<(String, String)> {
-    let mut event = Event::from_stored(program)?;
-    let schedule = &mut event.schedule;
-    let minutes = (schedule.zone().local(schedule.starts) - schedule.starts) / (60 * SECOND);
+    let mut schedule = program.schedule.clone()?;
+    let minutes = (zone(&schedule).local(schedule.starts) - schedule.starts) / (60 * SECOND);
     // MariaDB has no other offsets.
     let minutes = if (-12 * 60..=13 * 60).contains(&minutes) { minutes } else { 0 };
     let sign = if minutes < 0 { '-' } else { '+' };
     schedule.time_zone = format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60);
-    Some((create_statement(&event), event.schedule.time_zone))
+    Some((create_statement(program, &schedule), schedule.time_zone))
 }
 
 /// The statement that creates an event.
-pub fn create_statement(Event { name, schedule, program }: &Event<'_>) -> String {
-    let time = |at| format!("'{}'", schedule.local(at).text());
+pub fn create_statement(program: &StoredProgram, schedule: &Schedule) -> String {
+    let time = |at| format!("'{}'", local(schedule, at).text());
     let when = match &schedule.period {
         None => format!("AT {}", time(schedule.starts)),
         Some(Period { declared: (value, unit), .. }) => {
@@ -122,7 +72,7 @@ pub fn create_statement(Event { name, schedule, program }: &Event<'_>) -> String
         "CREATE DEFINER={}@{} EVENT {} ON SCHEDULE {when} ON COMPLETION {}PRESERVE {}{} DO {}",
         quoted(&program.definer_user),
         quoted(&program.definer_host),
-        quoted(name),
+        quoted(&program.name),
         if schedule.is_preserved { "" } else { "NOT " },
         if schedule.is_enabled { "ENABLE" } else { "DISABLE" },
         comment
@@ -133,14 +83,15 @@ pub fn create_statement(Event { name, schedule, program }: &Event<'_>) -> String
 }
 
 /// Its row in `information_schema.EVENTS`.
-pub fn information_row(Event { name, schedule, program }: &Event<'_>, last_run: Option<i64>) -> Vec<Datum> {
+pub fn information_row(program: &StoredProgram, schedule: &Schedule, last_run: Option<i64>) -> Vec<Datum> {
     let (period, time) =
-        (schedule.period.as_ref(), |at: Option<i64>| at.map_or(Datum::Null, |at| schedule.local(at)));
+        (schedule.period.as_ref(), |at: Option<i64>| at.map_or(Datum::Null, |at| local(schedule, at)));
     let definer = format!("{}@{}", program.definer_user, program.definer_host);
     let kind = if period.is_some() { "RECURRING" } else { "ONE TIME" };
-    let mut row = ["def", &program.database, name, &definer, &schedule.time_zone, "SQL", &program.body, kind]
-        .map(Datum::from)
-        .to_vec();
+    let mut row =
+        ["def", &program.database, &program.name, &definer, &schedule.time_zone, "SQL", &program.body, kind]
+            .map(Datum::from)
+            .to_vec();
     row.push(time(period.is_none().then_some(schedule.starts)));
     row.extend(period.map_or([Datum::Null, Datum::Null], |it| {
         let (count, unit) = &it.declared;
@@ -189,7 +140,7 @@ mod tests {
             (every(1, "day", "2027-03-26 02:00:00"), "2027-03-26 01:59:59", None),
         ];
         for (schedule, now, expected) in cases {
-            assert_eq!(schedule.latest_run(at(now)), expected.map(at), "{schedule:?} at {now}");
+            assert_eq!(latest_run(&schedule, at(now)), expected.map(at), "{schedule:?} at {now}");
         }
     }
 }

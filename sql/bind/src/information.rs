@@ -19,7 +19,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, TableDef, schema::Schema},
+    catalog::{Column, Index, Table, schema::Schema},
     ids::TableId,
     row::collation::Collation,
 };
@@ -311,14 +311,14 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
     row.extend(iter::repeat_n(Datum::Null, 6));
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));
-    let collation = default_collation_name(schema.def());
+    let collation = default_collation_name(schema.table());
     let options = [
         schema.is_on_disk().then(|| "storage=DISK".to_owned()),
         schema.durability.map(|durability| format!("durability={}", durability.keyword())),
-        schema.def().partitioning.is_some().then(|| "partitioned".to_owned()),
+        schema.partitioning.is_some().then(|| "partitioned".to_owned()),
     ];
     let options = options.into_iter().flatten().collect::<Vec<_>>().join(" ");
-    row.extend([collation.into(), Datum::Null, Datum::Text(options), shown_comment(schema.def()).into()]);
+    row.extend([collation.into(), Datum::Null, Datum::Text(options), shown_comment(schema.table()).into()]);
     row
 }
 
@@ -326,15 +326,15 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
 pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     defined_column_rows(
         name,
-        crate::row_expiry::described(schema.def(), false).as_ref().unwrap_or(schema.def()),
+        crate::row_expiry::described(schema.table(), false).as_ref().unwrap_or(schema.table()),
     )
 }
 
 /// Like [`column_rows`], for a definition that need not be that of a valid table.
-pub fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec<Datum>> {
+pub fn defined_column_rows(name: &TableName, table: &Table) -> Vec<Vec<Datum>> {
     let described =
         described_columns(table).into_iter().zip(table.shown_columns().map(|(_, column)| column)).enumerate();
-    let row = |(place, (described, column)): (usize, (Vec<Datum>, &ColumnDef))| {
+    let row = |(place, (described, column)): (usize, (Vec<Datum>, &Column))| {
         let declared = Declared::of(column);
         let sql_type = declared.sql_type;
         let generation = declared.is_generated().then(|| escaped_expression(column));
@@ -401,11 +401,11 @@ pub fn defined_column_rows(name: &TableName, table: &TableDef) -> Vec<Vec<Datum>
 pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
     let column = |(name, sql_type): &(String, SqlType)| {
         let collation = if sql_type.is_text() { collation::DEFAULT } else { Collation::Binary };
-        ColumnDef { collation, nullable: true, ..sql_type.column(name) }
+        Column { collation, nullable: true, ..sql_type.column(name) }
     };
     let mut rows = defined_column_rows(
         name,
-        &TableDef::new(name.catalog(), columns.iter().map(column).collect(), Vec::new()),
+        &Table::new(name.catalog(), columns.iter().map(column).collect(), Vec::new()),
     );
     rows.iter_mut().for_each(|row| row[privileges::COLUMN_PRIVILEGES] = "select".into());
     rows
@@ -419,7 +419,7 @@ pub struct ShownKey<'s> {
     is_unique: bool,
     kind: &'static str,
     /// A primary key may have none.
-    index: Option<&'s IndexDef>,
+    index: Option<&'s Index>,
 }
 
 /// The keys of a table, as `information_schema` lists them.
@@ -427,12 +427,12 @@ pub fn keys(schema: &Schema) -> Vec<ShownKey<'_>> {
     let ordered = schema.indexes.iter().any(|index| index.columns.is_empty());
     let primary = ShownKey {
         name: PRIMARY,
-        columns: schema.def().declared_key(),
+        columns: schema.declared_key(),
         is_unique: true,
         kind: if ordered { "BTREE" } else { "HASH" },
-        index: schema.def().primary_index(),
+        index: schema.primary_index(),
     };
-    let others = schema.def().shown_indexes().map(|index| ShownKey {
+    let others = schema.shown_indexes().map(|index| ShownKey {
         name: &index.name,
         columns: &index.columns,
         is_unique: index.is_unique(),
@@ -450,7 +450,7 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 let column = schema.column(column);
                 let part = index.map(|index| index.part(place)).unwrap_or_default();
                 let is_expression = column.key_expression().is_some();
-                let search = crate::search_kind(index.and_then(IndexDef::search_method));
+                let search = crate::search_kind(index.and_then(Index::search_method));
                 let method = index.and_then(|index| index.method.name());
                 vec![
                     "def".into(),

@@ -9,7 +9,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{IndexDef, TableDef},
+    catalog::{Index, Table},
     limits::KEY_BYTES_MAX,
 };
 use twofold_sql_syntax::{ast, type_name::TypeName};
@@ -67,7 +67,7 @@ impl Binder<'_> {
     }
 
     /// The index of a key. A non-unique one on a single column that is too long can get the longest prefix that fits.
-    pub(super) fn lenient_index(&self, mut key: Key, table: &TableDef) -> Result<IndexDef, SqlError> {
+    pub(super) fn lenient_index(&self, mut key: Key, table: &Table) -> Result<Index, SqlError> {
         match (key.index(table), &mut key.parts[..]) {
             (Err(error), [(Indexed::Column(name), part)])
                 if error.code == codes::KEY_TOO_LONG && !key.unique =>

@@ -12,10 +12,7 @@ use twofold_proto::{
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_syntax::{Scanner, lexer::Kind};
 
-use crate::{
-    event::{Event, Schedule},
-    system::table::SystemTable,
-};
+use crate::system::table::SystemTable;
 
 /// The keywords that the name of a table or routine follows.
 const BEFORE_OBJECT: &[&str] =
@@ -53,11 +50,13 @@ pub fn relocate(
     };
     views.retain_mut(|view| adapt("view", split_name(&view.name).1, &mut view.query, SqlMode::default()));
     programs.retain_mut(|program| {
-        let (kind, name) = match Event::from_stored(program) {
-            Some(event) => ("event".to_owned(), event.name.to_owned()),
-            None => (program.kind.keyword().to_lowercase(), program.name.clone()),
-        };
-        adapt(&kind, &name, &mut program.body, SqlMode::parse(&program.sql_mode, drop).unwrap_or_default())
+        let kind = program.kind.keyword().to_lowercase();
+        adapt(
+            &kind,
+            &program.name,
+            &mut program.body,
+            SqlMode::parse(&program.sql_mode, drop).unwrap_or_default(),
+        )
     });
     while let Some((at, cause)) = uses.iter().enumerate().find_map(|(at, (_, names))| {
         let is_used =
@@ -67,11 +66,8 @@ pub fn relocate(
         barred.insert(uses.swap_remove(at).0, cause);
     }
     programs.retain_mut(|program| {
-        if let Some(Event { name, schedule: schedule @ Schedule { is_enabled: true, .. }, .. }) =
-            Event::from_stored(program)
-        {
-            warnings.push(format!("event `{name}` is disabled in the copy"));
-            Schedule { is_enabled: false, ..schedule }.store_in(program);
+        if program.schedule.as_mut().is_some_and(|schedule| std::mem::take(&mut schedule.is_enabled)) {
+            warnings.push(format!("event `{}` is disabled in the copy", program.name));
         }
         let cause = program
             .activation
@@ -110,7 +106,7 @@ impl<'a> Relocation<'a> {
     fn new(source: &'a Catalog, old: &'a str, new: &'a str) -> Relocation<'a> {
         let names =
             source.tables.iter().map(|table| &table.name).chain(source.views.iter().map(|view| &view.name));
-        let programs = source.programs.iter().map(|program| (&*program.database, program.name.trim_end()));
+        let programs = source.programs.iter().map(|program| (&*program.database, &*program.name));
         let objects = names.map(|name| split_name(name)).chain(programs);
         let columns = source.tables.iter().flat_map(|table| &table.columns).map(|column| &column.name);
         let columns = columns.chain(source.views.iter().flat_map(|view| &view.columns));

@@ -7,7 +7,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, Purpose, TableDef, schema::ColumnType},
+    catalog::{Column, Purpose, Table, schema::ColumnType},
     time::ClusterTime,
 };
 pub use twofold_sql_syntax::expiry::COLUMN;
@@ -18,20 +18,16 @@ pub const DUMP_BEGINNING: &str = "SET @@SQL_MODE='";
 /// Whether every session sees the column in this table: that of a Redis database or of memcached.
 ///
 /// Only dumps see it in the others, because applications would take it for one of their own. An INSERT can set it in any table.
-pub fn is_always_shown(table: &TableDef) -> bool {
-    matches!(table.purpose, Purpose::RedisKeys | Purpose::RedisInternal)
+pub fn is_always_shown(table: &Table) -> bool {
+    matches!(table.purpose(), Purpose::RedisKeys | Purpose::RedisInternal)
         || table.name == "memcached" && matches!(table.column(0u16).column_type, ColumnType::Binary { .. })
 }
 
 /// The table as SHOW COLUMNS describes it, if that has the column. `is_dumped` is whether a dump asks, and some row expires.
-pub fn described(table: &TableDef, is_dumped: bool) -> Option<TableDef> {
+pub fn described(table: &Table, is_dumped: bool) -> Option<Table> {
     let is_shown = (is_dumped || is_always_shown(table)) && table.column_index(COLUMN).is_none();
     let mut table = is_shown.then(|| table.clone())?;
-    table.columns.push(ColumnDef {
-        nullable: true,
-        is_invisible: true,
-        ..ColumnDef::new(COLUMN, ColumnType::I64)
-    });
+    table.columns.push(Column { nullable: true, is_invisible: true, ..Column::new(COLUMN, ColumnType::I64) });
     Some(table)
 }
 

@@ -15,10 +15,7 @@ use std::{
 
 use twofold_expr::{error::SqlError, types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::{
-        schema::{Index, Schema},
-        unique::entry_text,
-    },
+    catalog::{Index, schema::Schema, unique::entry_text},
     config::NodeKind,
     ids::{Endpoint, Epoch, NodeId, PartitionId, TableId},
     message::{FragmentReport, LockReport, Report, Subject, TransactionStage, WorkerReport},
@@ -414,10 +411,8 @@ fn owners(tables: &[(TableName, Arc<Schema>)]) -> BTreeMap<TableId, (usize, Part
     let of = |(place, (_, schema)): (usize, &'_ (TableName, Arc<Schema>))| (place, schema.id);
     let rows = tables.iter().enumerate().map(of).map(|(place, id)| (id, (place, Part::Rows)));
     let others = tables.iter().enumerate().flat_map(|(place, (_, schema))| {
-        let entries = schema
-            .indexes
-            .iter()
-            .filter_map(|index| Some((schema.entry_table_id(index)?, Part::Entries(index))));
+        let entries =
+            schema.indexes.iter().filter_map(|index| Some((index.entry_table_id()?, Part::Entries(index))));
         let values = schema.parts().map(|id| (id, Part::Values));
         entries
             .chain(schema.copies.map(|id| (id, Part::Copies)))

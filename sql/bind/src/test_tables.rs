@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_expr::error::SqlError;
-use twofold_proto::catalog::{TableDef, schema::Schema};
+use twofold_proto::catalog::{Table, schema::Schema};
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_bind::{Binder, Define, session::Session, settle_default, tree::Statement};
 use twofold_sql_syntax::{parse, text};
@@ -45,13 +45,11 @@ pub(crate) fn texts() -> Arc<Schema> {
 
 pub(crate) fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
-    let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
-    let mut table = TableDef::from_stored(&table);
+    let Define::CreateTable { mut table, .. } = *define else { panic!("{text}") };
     settle_default(&mut table, twofold_expr::collation::DEFAULT);
-    let mut table = table.to_stored();
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
-    Arc::new(Schema::new(twofold_proto::catalog::schema::Table { id, ..table }).unwrap())
+    Arc::new(Schema::new(twofold_proto::catalog::Table { id, ..*table }).unwrap())
 }
 
 pub(crate) fn bind_in(

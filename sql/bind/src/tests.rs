@@ -1,12 +1,12 @@
-use twofold_proto::catalog::TableDef;
+use twofold_proto::catalog::Table;
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_syntax::parse;
 
 use super::{tree::Statement, *};
 pub(crate) use crate::test_tables::*;
 
-pub(crate) fn show_create(name: &str, table: &twofold_proto::catalog::schema::Table) -> String {
-    create_statement(name, &TableDef::from_stored(table), None, &Default::default())
+pub(crate) fn show_create(name: &str, table: &twofold_proto::catalog::Table) -> String {
+    create_statement(name, table, None, &Default::default())
 }
 
 pub(super) fn number(query: &str) -> u16 {
@@ -183,7 +183,7 @@ fn unique_keys_are_shown() {
     let keys = "  UNIQUE KEY `a` (`a`),\n  UNIQUE KEY `bc` (`b`,`c`),\n  KEY `k` (`b`)\n";
     assert!(shown.contains(keys), "{shown}");
     let keys: Vec<String> =
-        described_columns(unique().def()).iter().map(|row| row[3].render(SqlType::Text(9))).collect();
+        described_columns(unique().table()).iter().map(|row| row[3].render(SqlType::Text(9))).collect();
     assert_eq!(keys, ["PRI", "UNI", "MUL", ""]);
 }
 
@@ -223,7 +223,7 @@ fn a_comment_says_that_a_table_is_fully_replicated() {
 fn comments_are_kept() {
     let text = "CREATE TABLE d.r (a INT PRIMARY KEY COMMENT 'it''s', b INT COMMENT '') COMMENT=\"a \\\\ b\"";
     let table = table_of(text);
-    assert_eq!((table.def().comment.text(), &*table.columns[0].comment), ("a \\ b", "it's"));
+    assert_eq!((table.comment.text(), &*table.columns[0].comment), ("a \\ b", "it's"));
     let shown = show_create("r", &table);
     assert!(shown.contains(" NOT NULL COMMENT 'it''s',\n  `b` int DEFAULT NULL,\n"), "{shown}");
     assert_eq!(table_of(&shown.replace("`r`", "d.r")), table);

@@ -19,10 +19,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{
-        schema::{Index, Schema},
-        stored_program::TriggerEvent,
-    },
+    catalog::{Index, schema::Schema, stored_program::TriggerEvent},
     failure::Failure,
     format::ClusterVersion,
     ids::{TableId, TableSet},

@@ -12,7 +12,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     error::Error,
     ids::{PartitionId, Version},
     message::WhenLocked,

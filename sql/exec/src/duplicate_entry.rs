@@ -3,8 +3,8 @@
 use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::{
-        IndexRole,
-        schema::{ColumnType, Index, Schema},
+        Index, IndexRole,
+        schema::{ColumnType, Schema},
         unique::entry_values,
     },
     operation::{Change, Operation, OperationRef},
@@ -28,7 +28,7 @@ pub(super) fn duplicate_entry(
     let listed = entry_values(entry);
     let text = |(at, &column): (usize, &u16)| {
         if let Some(value) = written.get_mut(usize::from(column)).and_then(Option::take) {
-            let prefix = schema.index_def(index).and_then(|index| index.part(at).prefix);
+            let prefix = index.part(at).prefix;
             let length = prefix.map_or(usize::MAX, |length| length as usize);
             return Some(rows::value_text(table, column, value).chars().take(length).collect());
         }
@@ -41,11 +41,7 @@ pub(super) fn duplicate_entry(
             _ => value.clone(),
         })
     };
-    let name = if schema.index_def(index).is_some_and(|it| it.role == IndexRole::KeyPrefixes) {
-        PRIMARY
-    } else {
-        &index.name
-    };
+    let name = if index.role == IndexRole::KeyPrefixes { PRIMARY } else { &index.name };
     match index.columns.iter().enumerate().map(text).collect::<Option<Vec<String>>>() {
         Some(texts) => SqlError::duplicate_entry(&texts.join("-"), &table.name.table, name),
         None => SqlError::duplicate_values(entry, &table.name.table, name),

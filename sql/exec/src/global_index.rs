@@ -12,8 +12,9 @@ use twofold_cluster_client::{
 use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::{
+        Index,
         global_index::{self, Equality},
-        schema::{Index, Schema},
+        schema::Schema,
         unique::ROW_COLUMN,
     },
     error::{Error, ErrorCode},
@@ -46,7 +47,7 @@ fn equalities<'r>(
 ) -> Option<Vec<Equality<'r>>> {
     let schema = &scan.table.schema;
     let is_suitable = ranges.len() <= VALUES_MAX
-        && global_index::is_possible(schema.def(), index)
+        && global_index::is_possible(schema.table(), index)
         && ranges.iter().all(|(_, partition)| partition.is_none())
         && env.latest(scan).lock == LockMode::None
         && !env.may_have_written(schema.id);
@@ -61,10 +62,10 @@ pub(super) fn serves(scan: &Scan, path: &Path, env: &Env<'_>) -> bool {
         return false;
     }
     // The statistics have only the rows of the result, which say nothing about those that an aggregate reads.
-    if !schema.is_global(index) && !env.is_dry() && !env.footprint.has_aggregate {
+    if !index.is_global() && !env.is_dry() && !env.footprint.has_aggregate {
         env.backend.note_local_lookup(schema.id, index.id);
     }
-    schema.is_global(index)
+    index.is_global()
 }
 
 /// The primary keys that a lookup has found, in the order of the scan.

@@ -187,7 +187,7 @@ fn new_keys(table: &BoundTable, insert: &Operation) -> Result<Vec<NewKey>, Error
         .enumerate()
         .filter(|(_, index)| index.is_unique() && index.is_public())
         .collect();
-    unique.sort_by_key(|(_, index)| schema.def().index_rank(index));
+    unique.sort_by_key(|(_, index)| schema.index_rank(index));
     for (place, index) in unique {
         let values = index.columns.iter().map(|&column| row.get(column)).collect::<Result<Vec<_>, _>>();
         // A value without an entry has no lock, and the insert reports one that is invalid.

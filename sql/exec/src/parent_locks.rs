@@ -123,7 +123,7 @@ impl Env<'_> {
 /// The foreign keys that MySQL has checked when it finds a duplicate in the unique index at this position: those of the primary key and
 /// of the earlier indexes.
 pub(super) fn earlier_relations(table: &Schema, duplicate: usize) -> impl Iterator<Item = &Relation> {
-    let order = move |position: usize| (table.def().index_rank(&table.indexes[position]), position);
+    let order = move |position: usize| (table.index_rank(&table.indexes[position]), position);
     table.constraints().to_parents.iter().map(|relation| &**relation).filter(move |relation| {
         let supports = |position: &usize| table.indexes[*position].columns.starts_with(&relation.columns);
         table.primary_key.starts_with(&relation.columns)

@@ -17,7 +17,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::Error,
     ids::PartitionId,
     operation::{LockMode, filter::FilterBuilder, result::ResultRef},

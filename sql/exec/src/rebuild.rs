@@ -178,7 +178,7 @@ impl Rebuild {
 }
 
 async fn change(host: &mut dyn RebuildHost, change: CatalogChange) -> Result<(), Failure> {
-    match host.submit(Request::Change(change)).await {
+    match host.submit(Request::Change(change.into())).await {
         Answer::Catalog(_) => Ok(()),
         other => Err(unexpected(other)),
     }
@@ -198,12 +198,12 @@ fn outcome_unknown(write: &Failure) -> SqlError {
 
 /// A scan of all rows in the order in which InnoDB stores them; `None` if no index has that order.
 fn clustered_order(table: &Schema) -> Option<Ranges> {
-    let mut indexes = table.def().indexes.iter().filter(|index| index.is_public());
+    let mut indexes = table.indexes.iter().filter(|index| index.is_public());
     // Without a primary key, the first unique key of NOT NULL columns takes its place.
     let is_required = |&column: &u16| !table.columns[usize::from(column)].nullable;
     let stand_in = indexes
         .clone()
-        .find(|index| table.def().is_keyless() && index.is_unique() && index.columns.iter().all(is_required));
+        .find(|index| table.is_keyless() && index.is_unique() && index.columns.iter().all(is_required));
     let index = stand_in.or_else(|| indexes.find(|index| index.columns.is_empty()))?;
     let columns = table.key_columns(index);
     let descending = (0..columns.len()).all(|position| index.part(position).descending);

@@ -333,7 +333,7 @@ impl<'e> Reader<'e> {
 
 /// The type in which a program returns a column's stored values unchanged.
 fn plain_type(stored: ColumnType) -> SqlType {
-    SqlType::of(&twofold_proto::catalog::ColumnDef::new("", stored))
+    SqlType::of(&twofold_proto::catalog::Column::new("", stored))
 }
 
 fn stored_value(value: &Datum, stored: ColumnType) -> ValueRef<'_> {

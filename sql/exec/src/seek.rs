@@ -16,7 +16,7 @@ use twofold_expr::{
     sort::{SortKey, compare_rows},
 };
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     error::Error,
     ids::PartitionId,
     operation::{LockMode, filter::FilterBuilder, result::ResultRef},
@@ -188,9 +188,8 @@ async fn index_of_groups<'e>(
     let table = &scan.table;
     let begins_with_keys = |(place, index): (usize, &Index)| {
         let leading = table.schema.key_columns(index).get(..keys.len())?;
-        let is_usable = table.schema.has_ranges(index)
-            && !table.schema.has_prefix(index)
-            && !scan.hints.ignored.contains(&place);
+        let is_usable =
+            table.schema.has_ranges(index) && !index.has_prefix() && !scan.hints.ignored.contains(&place);
         (is_usable && leading.iter().all(|own| keys.contains(&(*own).into()))).then_some(place)
     };
     let Some(index) = table.schema.indexes.iter().enumerate().find_map(begins_with_keys) else {

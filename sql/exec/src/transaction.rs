@@ -139,7 +139,7 @@ impl Env<'_> {
     async fn defer(&mut self, table: &BoundTable, writes: &[Operation]) -> Result<Option<Results>, SqlError> {
         if table.computed.iter().any(|(column, _)| table.columns[*column].is_generated())
             || !table.schema.triggers().is_empty()
-            || table.schema.def().may_lack_partition()
+            || table.schema.may_lack_partition()
         {
             return Ok(None);
         }

@@ -57,8 +57,7 @@ fn preview(
     // Storing the row reports the warnings of its values.
     let (table, quiet) = (&insert.table, context.within(Vec::new())?);
     let mut values = Vec::with_capacity(table.columns.len());
-    for (column, (definition, declared)) in table.schema.def().columns.iter().zip(&table.columns).enumerate()
-    {
+    for (column, (definition, declared)) in table.schema.columns.iter().zip(&table.columns).enumerate() {
         let own =
             insert.columns.iter().position(|listed| *listed == column).and_then(|at| given.get(at)?.as_ref());
         let value = match own.filter(|_| !declared.is_generated()) {

@@ -10,7 +10,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{
-        schema::{Index, Schema},
+        Index,
+        schema::Schema,
         stored_program::TriggerEvent,
         unique::{LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
     },
@@ -437,7 +438,7 @@ impl Env<'_> {
                 others.push((other, *place, entry));
             }
         }
-        others.sort_by_key(|(_, place, _)| table.schema.def().index_rank(&table.schema.indexes[*place]));
+        others.sort_by_key(|(_, place, _)| table.schema.index_rank(&table.schema.indexes[*place]));
         // A row that is not inserted needs a lock only on the key that it conflicts with, at any isolation level.
         if mark.is_some() && insert.conflict != Conflict::Replace && (there.is_some() || !others.is_empty()) {
             if there.is_none() && !key_is_generated {

@@ -125,7 +125,7 @@ impl Env<'_> {
     fn entry_reads(&self, schema: &Schema, values: &[Value]) -> Result<Option<Vec<Operation>>, SqlError> {
         let mut unique: Vec<_> =
             schema.indexes.iter().enumerate().filter(|(_, index)| index.is_unique()).collect();
-        unique.sort_by_key(|(_, index)| schema.def().index_rank(index));
+        unique.sort_by_key(|(_, index)| schema.index_rank(index));
         let (mut reads, mut has_ended) = (Vec::new(), false);
         for (position, index) in unique {
             // A duplicate shows only that the parents of its own columns exist.

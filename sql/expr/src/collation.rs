@@ -2,7 +2,7 @@
 //! texts.
 
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::Column,
     row::collation::{Collation, Repertoire, Strength},
 };
 
@@ -74,7 +74,7 @@ pub fn charset_by_name(name: &str) -> Result<ColumnCharset, SqlError> {
 ///
 /// # Errors
 /// 1366, which quotes the first offending bytes.
-pub fn check_characters(text: &str, column: &ColumnDef, row: usize) -> Result<(), SqlError> {
+pub fn check_characters(text: &str, column: &Column, row: usize) -> Result<(), SqlError> {
     const QUOTED_BYTES: usize = 6;
     let Some(start) = column.collation.first_unsupported(text.as_bytes()) else { return Ok(()) };
     let rest = &text.as_bytes()[start..];

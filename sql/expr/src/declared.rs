@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, LongSize, NumberFlags},
+    catalog::{Column, DeclaredType, LongSize, NumberFlags},
     search::vector::COMPONENT_BYTES,
 };
 
@@ -15,7 +15,7 @@ use crate::{
 const UNSIGNED: &str = " unsigned";
 const ZEROFILL: &str = " zerofill";
 
-/// The facts of a [`ColumnDef`] that can be copied.
+/// The facts of a [`Column`] that can be copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Declared {
     /// The type. That of a SET is [`SqlType::Enum`].
@@ -48,8 +48,8 @@ pub enum Computed {
 }
 
 impl Computed {
-    /// The role of a column's [expression](ColumnDef::expression).
-    pub fn of(column: &ColumnDef) -> Option<Computed> {
+    /// The role of a column's [expression](Column::expression).
+    pub fn of(column: &Column) -> Option<Computed> {
         match &column.generated {
             Some(generated) => Some(if generated.is_stored { Computed::Stored } else { Computed::Virtual }),
             None => column.default_expression.as_ref().map(|_| Computed::Default),
@@ -114,7 +114,7 @@ impl Declared {
     }
 
     /// The declaration of any column, also of one that another frontend has created.
-    pub fn of(column: &ColumnDef) -> Declared {
+    pub fn of(column: &Column) -> Declared {
         let is_sql = column.declared_type.is_sql();
         Declared {
             sql_type: SqlType::of(column),
@@ -185,7 +185,7 @@ fn when(condition: bool, text: &str) -> &str {
 
 impl SqlType {
     /// The type of a column's values.
-    pub fn of(column: &ColumnDef) -> SqlType {
+    pub fn of(column: &Column) -> SqlType {
         SqlType::of_declared(&column.declared_type).unwrap_or_else(|| SqlType::of_native(column.column_type))
     }
 
@@ -220,16 +220,16 @@ impl SqlType {
     }
 
     /// A NOT NULL column of this type, without further attributes.
-    pub fn column(self, name: impl Into<String>) -> ColumnDef {
-        ColumnDef {
+    pub fn column(self, name: impl Into<String>) -> Column {
+        Column {
             declared_type: Declared::new(self).declared_type(Vec::new()),
-            ..ColumnDef::new(name, self.column_type())
+            ..Column::new(name, self.column_type())
         }
     }
 }
 
 /// The SQL type of a column, also of one that was created through another interface.
-pub fn effective_type(column: &ColumnDef) -> Cow<'_, DeclaredType> {
+pub fn effective_type(column: &Column) -> Cow<'_, DeclaredType> {
     match &column.declared_type {
         declared if declared.is_sql() => Cow::Borrowed(declared),
         _ => Cow::Owned(Declared::of(column).declared_type(Vec::new())),
@@ -237,7 +237,7 @@ pub fn effective_type(column: &ColumnDef) -> Cow<'_, DeclaredType> {
 }
 
 /// The type of a column as SHOW CREATE TABLE writes it.
-pub fn type_text(column: &ColumnDef) -> String {
+pub fn type_text(column: &Column) -> String {
     effective_type(column).to_string()
 }
 

@@ -1,7 +1,7 @@
 //! The values that SQL supplies for the columns that a write omits. All frontends and the language bindings apply these rules.
 
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::Column,
     row::value::{Value, ValueRef},
 };
 
@@ -27,7 +27,7 @@ pub enum Omitted<'c> {
 impl<'c> Omitted<'c> {
     /// That of a column with this declaration.
     #[inline]
-    pub fn of(column: &'c ColumnDef, declared: &Declared) -> Omitted<'c> {
+    pub fn of(column: &'c Column, declared: &Declared) -> Omitted<'c> {
         let is_enum = matches!(declared.sql_type, SqlType::Enum(_)) && !declared.is_set;
         if declared.auto_increment || declared.is_hidden {
             Omitted::Counter

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     catalog::{
-        ColumnDef, DeclaredType,
+        Column, DeclaredType,
         schema::{ColumnType, Schema},
     },
     error::{Error, ErrorCode},
@@ -26,7 +26,7 @@ const CALENDAR_START: i64 = -719_528 * DAY;
 
 /// Whether the column's storage holds values that its type does not have.
 #[inline]
-pub fn is_restricted(column: &ColumnDef) -> bool {
+pub fn is_restricted(column: &Column) -> bool {
     use DeclaredType::*;
     match column.declared_type {
         Native | Unknown(_) => {
@@ -54,7 +54,7 @@ pub fn is_restricted(column: &ColumnDef) -> bool {
 
 /// A quick test for the usual values. If it fails, [`converted`] decides.
 #[inline]
-pub fn is_plain(column: &ColumnDef, value: &ValueRef<'_>) -> bool {
+pub fn is_plain(column: &Column, value: &ValueRef<'_>) -> bool {
     let has_digits = |at: i64, digits: u8| at % 10i64.pow(6 - u32::from(digits.min(6))) == 0;
     match (&column.declared_type, value) {
         _ if !is_restricted(column) => true,
@@ -74,11 +74,11 @@ pub fn is_plain(column: &ColumnDef, value: &ValueRef<'_>) -> bool {
     }
 }
 
-/// What an INSERT in strict mode stores for a value that [fits](ColumnDef::fit) the column's storage; `None` if that is the value itself.
+/// What an INSERT in strict mode stores for a value that [fits](Column::fit) the column's storage; `None` if that is the value itself.
 ///
 /// # Errors
 /// [`ErrorCode::BadValue`] if that INSERT fails.
-pub fn converted(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Result<Option<Value>, Error> {
+pub fn converted(table: &Schema, column: &Column, value: &ValueRef<'_>) -> Result<Option<Value>, Error> {
     if is_plain(column, value) || column.default.as_ref() == Some(value) {
         return Ok(None);
     }
@@ -100,7 +100,7 @@ pub fn converted(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Re
 /// # Errors
 /// [`ErrorCode::BadValue`].
 #[inline]
-pub fn check(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Result<(), Error> {
+pub fn check(table: &Schema, column: &Column, value: &ValueRef<'_>) -> Result<(), Error> {
     if is_plain(column, value) {
         return Ok(());
     }
@@ -116,7 +116,7 @@ pub fn check(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Result
 }
 
 /// The error for a value that is not one of the column's type.
-pub fn refusal(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Error {
+pub fn refusal(table: &Schema, column: &Column, value: &ValueRef<'_>) -> Error {
     let (table, name, value) = (&table.name, &column.name, value.excerpt());
     let text =
         format!("table `{table}`, column `{name}`: {value} is not a value of type {}", type_text(column));
@@ -124,7 +124,7 @@ pub fn refusal(table: &Schema, column: &ColumnDef, value: &ValueRef<'_>) -> Erro
 }
 
 /// The value of a DATE, DATETIME or TIMESTAMP column, in microseconds since 1970.
-fn instant(column: &ColumnDef, value: &ValueRef<'_>) -> Option<i64> {
+fn instant(column: &Column, value: &ValueRef<'_>) -> Option<i64> {
     match (column.column_type, value) {
         (ColumnType::Date, ValueRef::Int(days)) => Some(days.saturating_mul(DAY)),
         (ColumnType::DateTime | ColumnType::Timestamp, &ValueRef::Int(at)) => Some(at),
@@ -139,7 +139,7 @@ fn is_in_calendar(at: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use twofold_proto::catalog::schema::{Column, Table};
+    use twofold_proto::catalog::{Column, Table};
 
     use super::*;
 
@@ -180,7 +180,7 @@ mod tests {
             let table = Schema::new(Table::new("t", vec![Column::new("id", ColumnType::U8)], vec![0])).unwrap();
             let declared_type = DeclaredType::named(name);
             let sql_type = SqlType::of_declared(&declared_type).unwrap();
-            let column = ColumnDef { declared_type, ..ColumnDef::new("c", sql_type.column_type()) };
+            let column = Column { declared_type, ..Column::new("c", sql_type.column_type()) };
             if let Ok(value) = column.fit(value)
                 && let Ok(changed) = converted(&table, &column, &value)
             {

@@ -165,7 +165,7 @@ fn unique(
         }
         let Some(list) = values_of_all(table, &index.columns, filter, context)? else { continue };
         // Equal texts can have different prefixes, as `ß` and `ss` do.
-        if table.schema.has_prefix(index) {
+        if index.has_prefix() {
             continue;
         }
         let mut entries = Vec::with_capacity(list.len());

@@ -102,7 +102,7 @@ impl Limits {
 fn exact_range(scan: &Scan, place: usize, choice: Choice<'_>, context: &Context<'_>) -> Option<Ranges> {
     let (table, conjuncts) = (&scan.table, scan.filter.as_ref()?.conjuncts());
     let index = table.schema.indexes.get(place)?;
-    if scan.wish.first || !choice.allows_exact(table, place) || table.schema.is_global(index) {
+    if scan.wish.first || !choice.allows_exact(table, place) || index.is_global() {
         return None;
     }
     let (mut fixed, mut equal, mut ends, mut left) = (Vec::new(), Vec::new(), (None, None), conjuncts.len());

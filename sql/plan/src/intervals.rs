@@ -13,7 +13,7 @@ use twofold_expr::{
     expression::{Context, tree::Expr},
 };
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     row::{
         index::{EntryRange, truncation},
         value::{Value, ValueRef},
@@ -319,7 +319,7 @@ impl Derivation<'_> {
     /// The same entries as ascending ranges that do not overlap. Ranges that touch are joined too, except in a global index, which
     /// looks up each value separately.
     fn united(&self, mut ranges: Vec<EntryRange>) -> Vec<EntryRange> {
-        let is_global = self.table.schema.is_global(self.index);
+        let is_global = self.index.is_global();
         ranges.retain(|range| !range.is_empty());
         ranges.sort_unstable_by(|a, b| a.from.cmp(&b.from));
         ranges.dedup_by(|next, kept| {

@@ -74,7 +74,7 @@ impl Lookup {
             // Rows with a NULL have no such entry.
             let is_unique = index.map(|at| &table.schema.indexes[at]).is_some_and(|index| {
                 index.is_unique()
-                    && !table.schema.has_prefix(index)
+                    && !index.has_prefix()
                     && index.columns.len() == prefix.len()
                     && prefix.iter().all(|(_, fixed)| *fixed != Some(Value::Null))
             });

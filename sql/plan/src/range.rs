@@ -7,7 +7,7 @@ use twofold_expr::{
     expression::{Context, Unary, tree::Expr},
 };
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     placement::KeyHash,
     row::{
         index::{EntryRange, truncation},

@@ -11,7 +11,7 @@ use twofold_expr::{
     group::aggregate::{Aggregate, Grouping},
     key::Fold,
 };
-use twofold_proto::catalog::schema::Index;
+use twofold_proto::catalog::Index;
 use twofold_sql_bind::rewrite::conditions::column;
 
 use super::{

@@ -228,7 +228,7 @@ impl Query {
         let scans = query.scans();
         let tables = scans.iter().flat_map(|scan| {
             let schema = &scan.table.schema;
-            schema.indexes.iter().filter_map(|index| schema.entry_table_id(index)).chain([schema.id])
+            schema.indexes.iter().filter_map(|index| index.entry_table_id()).chain([schema.id])
         });
         let mut pages = Vec::new();
         for plan in query.plans() {

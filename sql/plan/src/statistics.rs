@@ -170,9 +170,7 @@ impl TableStatistics {
 /// Whether no two rows have the same non-NULL values in these columns.
 pub fn is_unique(schema: &Schema, columns: &[usize]) -> bool {
     let is_covered = |key: &[u16]| key.iter().all(|column| columns.contains(&usize::from(*column)));
-    let mut unique = schema
-        .indexes
-        .iter()
-        .filter(|index| index.is_unique() && index.is_public() && !schema.has_prefix(index));
+    let mut unique =
+        schema.indexes.iter().filter(|index| index.is_unique() && index.is_public() && !index.has_prefix());
     is_covered(&schema.primary_key) || unique.any(|index| is_covered(&index.columns))
 }

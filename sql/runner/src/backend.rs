@@ -18,7 +18,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::{Error, ErrorCode},
     failure::Failure,
     ids::{TableId, TableSet},

@@ -16,9 +16,9 @@ use twofold_expr::{
 use twofold_proto::{
     Durability,
     catalog::{
-        ColumnDef, TableDef,
+        Column, Table,
         mysql_replication::{LogPoint, LogStatus, REBUILDS_TABLE},
-        schema::{Column, ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
         way_back::WayBack,
     },
     error::Error,
@@ -49,12 +49,7 @@ fn rebuilds_table() -> Table {
 /// Whether a replica, which alters tables in UTC and without a strict mode, gives a column the values that it has here.
 ///
 /// An old server must have them exactly, so it is trusted only with values that stay as they are.
-fn is_reproducible(
-    old: Option<&ColumnDef>,
-    new: &ColumnDef,
-    way_back: Option<&WayBack>,
-    is_strict: bool,
-) -> bool {
+fn is_reproducible(old: Option<&Column>, new: &Column, way_back: Option<&WayBack>, is_strict: bool) -> bool {
     let to = SqlType::of(new);
     let is_instant = |of: SqlType| matches!(of, SqlType::Timestamp(_));
     if new.is_hidden {
@@ -81,7 +76,7 @@ fn is_reproducible(
 }
 
 /// What an old server may copy a table to change: its columns, options and partitioning, except for the ranges and lists.
-fn layout(table: &TableDef) -> impl PartialEq + use<> {
+fn layout(table: &Table) -> impl PartialEq + use<> {
     let TableText { columns, options, partitioning, .. } = TableText::new(table, &Default::default());
     let columns: Vec<String> = columns.into_iter().map(|column| column.text).collect();
     let mut logical = table.partitioning.as_deref().and_then(|text| LogicalPartitions::parse(text).ok());
@@ -93,25 +88,25 @@ fn layout(table: &TableDef) -> impl PartialEq + use<> {
 }
 
 /// Whether a table's first column may be a generated invisible key. MySQL keeps that first, even when a column is added FIRST.
-fn starts_with_row_id(table: &TableDef) -> bool {
+fn starts_with_row_id(table: &Table) -> bool {
     let first = table.shown_columns().next();
     first.is_some_and(|(_, column)| column.name.eq_ignore_ascii_case("my_row_id") && column.is_invisible)
 }
 
 impl Runner {
     /// Whether a change moves a table to an old server that lacks its rows.
-    fn enters_way_back(&self, old: &Schema, new: &TableDef) -> bool {
+    fn enters_way_back(&self, old: &Schema, new: &Table) -> bool {
         !old.is_hidden()
             && self.handle().tables().definitions().way_backs().is_entered_by(&old.name, &new.name)
     }
 
     /// Refuses a table whose rows an old server could not hold. Its fixed-size columns are estimated from below, so that none of its own is refused.
-    pub(crate) fn check_row_size(&self, table: &TableDef) -> Result<(), SqlError> {
+    pub(crate) fn check_row_size(&self, table: &Table) -> Result<(), SqlError> {
         const ROW_BYTES_MAX: u64 = 65_535;
         if self.handle().tables().definitions().way_backs().of_table(&table.name).is_none() {
             return Ok(());
         }
-        let bytes = |column: &ColumnDef| match SqlType::of(column) {
+        let bytes = |column: &Column| match SqlType::of(column) {
             SqlType::Char(length) | SqlType::Varchar(length) => {
                 let charset =
                     Charset::from_name(collation::charset(column.collation).name).unwrap_or_default();
@@ -135,9 +130,9 @@ impl Runner {
     pub(crate) fn must_rebuild_for_log(&self, alteration: &TableAlteration) -> bool {
         let TableAlteration { old, new, .. } = alteration;
         self.enters_way_back(old, new)
-            || (old.has_way_back() || old.def().is_logged() && WriterZones::of(old).is_some())
+            || (old.has_way_back() || old.is_logged() && WriterZones::of(old).is_some())
                 && new.has_stored_generated()
-                && (alteration.may_validate_rows() || layout(old.def()) != layout(new))
+                && (alteration.may_validate_rows() || layout(old.table()) != layout(new))
     }
 
     /// Whether the log has to carry the rows of a rebuilt table, because a replica that runs the same ALTER TABLE could get others.
@@ -148,7 +143,7 @@ impl Runner {
         let is_strict = context.sql_mode.has(SqlMode::STRICT);
         let mut columns = (0..).zip(&new.columns);
         // The cutover relies on this to replace documents and negative zeros that the old server would not find again.
-        let may_differ = |column: &ColumnDef, is_mariadb: bool| match SqlType::of(column) {
+        let may_differ = |column: &Column, is_mariadb: bool| match SqlType::of(column) {
             SqlType::Json => !is_mariadb,
             SqlType::Float | SqlType::Double => is_mariadb,
             _ => false,
@@ -159,9 +154,9 @@ impl Runner {
                 .is_some_and(|it| new.columns.iter().any(|column| may_differ(column, it.is_mariadb)));
         self.enters_way_back(old, new)
             || is_found_by_such_values
-            || old.def().is_logged() && Schema::of(new).is_ok_and(|new| WriterZones::of(&new).is_some())
-            || old.def().is_logged() && starts_with_row_id(old.def()) && !starts_with_row_id(new)
-            || old.def().is_logged()
+            || old.is_logged() && Schema::new(new.clone()).is_ok_and(|new| WriterZones::of(&new).is_some())
+            || old.is_logged() && starts_with_row_id(old.table()) && !starts_with_row_id(new)
+            || old.is_logged()
                 && !columns.all(|(at, column)| {
                     is_reproducible(source(at), column, way_backs.of_table(&old.name), is_strict)
                 })

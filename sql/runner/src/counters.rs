@@ -16,7 +16,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     operation::{
@@ -129,7 +129,7 @@ fn answered<R>(
 pub async fn reserve(handle: &impl CounterHost, table: &Schema, count: u64) -> Result<u64, SqlError> {
     // Only a primary key of one column reveals that another node stored a cached id explicitly. Otherwise none are cached.
     let prefetch_below = || {
-        let is_key = table.def().auto_increment_column().is_some_and(|column| table.primary_key == [column]);
+        let is_key = table.auto_increment_column().is_some_and(|column| table.primary_key == [column]);
         id_max(table).filter(|_| is_key).unwrap_or(0)
     };
     reserve_from(handle, table.id, count, prefetch_below).await
@@ -263,12 +263,12 @@ pub(super) async fn next_ids(
 
 /// The largest value of a table's AUTO_INCREMENT column; `None` if it has none.
 pub fn id_max(table: &Schema) -> Option<u64> {
-    table.def().auto_increment_column().map(|column| type_max(SqlType::of(table.column(column))))
+    table.auto_increment_column().map(|column| type_max(SqlType::of(table.column(column))))
 }
 
 /// The scan that finds a table's largest id; `None` if it has no AUTO_INCREMENT column. If it has ranges, its first row suffices.
 pub fn largest_id_scan(table: &Arc<Schema>) -> Option<IndexScan> {
-    let column = table.def().auto_increment_column()?;
+    let column = table.auto_increment_column()?;
     let index = table.indexes.iter().find(|index| table.key_columns(index)[0] == column && index.is_public());
     let from_end = |index: &Index| scan::Ranges {
         index: index.id,

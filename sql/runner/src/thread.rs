@@ -11,7 +11,7 @@ use std::{
 use twofold_cluster_client::request::CatalogVersion;
 use twofold_expr::value::Datum;
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::Error,
     ids::IndexId,
     time::Time,

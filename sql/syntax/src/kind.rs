@@ -140,6 +140,7 @@ pub(super) fn of(text: &str, statement: &Syntax) -> Option<Counter> {
                 ProgramKind::Procedure => Counter::CreateProcedure,
                 ProgramKind::Function => Counter::CreateFunction,
                 ProgramKind::Trigger => Counter::CreateTrigger,
+                ProgramKind::Event => return by_words(),
             }
         }
         _ => return by_words(),

@@ -18,7 +18,8 @@ use twofold_proto::{
 use super::{frame::FileMark, redo::Position, span::Span};
 
 /// The manifest.
-#[derive(Clone, PartialEq, Serialize, Deserialize, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+#[cbor(context_bound = "AsRef<ClusterVersion>")]
 pub struct Manifest {
     /// The cluster's name.
     #[n(0)]
@@ -50,7 +51,6 @@ pub struct Manifest {
     pub catalog: Catalog,
     /// The redo that change streams can read, oldest first.
     #[cbor(n(9), default)]
-    #[serde(skip)]
     pub spans: Vec<Span>,
 }
 

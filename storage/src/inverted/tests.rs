@@ -4,8 +4,8 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     catalog::{
-        IndexDef, IndexMethod, TableDef,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        Column, Index, IndexMethod, Table,
+        schema::{ColumnType, Schema},
     },
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepSource},
@@ -57,12 +57,12 @@ fn schema(is_indexed: bool) -> Arc<Schema> {
         text.with_collation(TOKENIZER.collation),
         Column::new("filler", ColumnType::Binary { max_bytes: 900 }),
     ];
-    let mut table = TableDef::from_stored(&Table { id: TableId(1), ..Table::new("t", columns, vec![0]) });
+    let mut table = Table { id: TableId(1), ..Table::new("t", columns, vec![0]) };
     if is_indexed {
         let method = IndexMethod::Search(Method::Words(TOKENIZER.parser));
-        table.indexes.push(IndexDef { method, ..Index { id: INDEX, ..Index::new("words", vec![1]) }.into() });
+        table.indexes.push(Index { method, id: INDEX, ..Index::new("words", vec![1]) });
     }
-    Arc::new(Schema::of(&table).unwrap())
+    Arc::new(Schema::new(table).unwrap())
 }
 
 /// The first rows share their tags in fours. Those tags include the lowest and the highest.

@@ -86,7 +86,7 @@ fn add_tests<'a>(schema: &Schema, filter: Filter<'a>, depth: usize, tests: &mut 
         match condition.ok()? {
             Condition::All(list) => add_tests(schema, list, depth.checked_sub(1)?, tests)?,
             Condition::Column { column, comparison, value } if tests.len() < TESTS_MAX => {
-                let definition = schema.def().columns.get(usize::from(column))?;
+                let definition = schema.columns.get(usize::from(column))?;
                 let operand = match (definition.column_type, value) {
                     (Text { .. }, ValueRef::Text(text)) => Operand::Text(text, definition.collation),
                     (I8 | I16 | I32 | I64 | Date | DateTime | Timestamp, value) => {
@@ -107,7 +107,7 @@ fn add_tests<'a>(schema: &Schema, filter: Filter<'a>, depth: usize, tests: &mut 
 mod tests {
     use proptest::{prelude::*, sample::select};
     use twofold_proto::{
-        catalog::schema::{Column, Table},
+        catalog::{Column, Table},
         operation::{
             LockMode, OperationKind, OperationRef, Projection,
             evaluate::{CurrentRow, RawRow, append_scanned, evaluate, holds},

@@ -118,7 +118,10 @@ mod tests {
     use std::sync::Arc;
 
     use twofold_proto::{
-        catalog::schema::{Column, ColumnType, Index, Schema, Table},
+        catalog::{
+            Column, Index, Table,
+            schema::{ColumnType, Schema},
+        },
         ids::{Epoch, IndexId, Version},
         message::Image,
         row::{encode_row, value::ValueRef},

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     ids::Version,
     message::{ALL_TAGS, Image, QueryReq, QueryTarget, StepRange, StepSource},
     operation::{BodyRef, Projection, filter::FilterBuilder, result::ResultRef},

@@ -4,8 +4,8 @@ use std::sync::{Arc, LazyLock};
 
 use twofold_proto::{
     catalog::{
-        IndexDef, IndexMethod, TableDef,
-        schema::{Column, ColumnType, Index, IndexState, Schema, Table},
+        Column, Index, IndexMethod, Table,
+        schema::{ColumnType, IndexState, Schema},
     },
     config::{Address, ClusterConfig, DataNodeConfig},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
@@ -38,10 +38,9 @@ pub static SCHEMAS: LazyLock<[Arc<Schema>; 4]> = LazyLock::new(|| {
         ..Index::new(format!("i{id}"), columns)
     };
     let unique = Index { entries: Some(TableId(8)), ..index(7, vec![2]) };
-    let mut searched = TableDef::from_stored(&Table { indexes: vec![unique], ..table(3, vec![0]) });
+    let mut searched = Table { indexes: vec![unique], ..table(3, vec![0]) };
     let method = IndexMethod::Search(Method::Words(Parser::Default));
-    searched.indexes.push(IndexDef { method, ..index(10, vec![1]).into() });
-    let searched = searched.to_stored();
+    searched.indexes.push(Index { method, ..index(10, vec![1]) });
     [
         table(1, vec![0]),
         Table {

@@ -5,12 +5,12 @@
 use std::sync::LazyLock;
 
 use twofold_bindings::{Connection, Handle, Table, Transaction, packed};
-use twofold_client::{Cluster, Column, schema};
+use twofold_client::{Cluster, Column};
 use twofold_client_driver::handle::{self, HandedOut, SharedTables};
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
 use twofold_proto::{
-    catalog::{ColumnDef, schema::ColumnType},
+    catalog::{self, DeclaredType, schema::ColumnType},
     ids::TableId,
     message::Catalog,
     wire::Writer,
@@ -23,14 +23,11 @@ const TYPES: &str = "int mediumint year bit(9) decimal(6,2) decimal(65,30) float
 /// A connection and its table.
 static HANDLES: LazyLock<[Handle; 2]> = LazyLock::new(|| {
     let columns = ('a'..).zip(TYPES.split(' ')).map(|(name, declared)| {
-        let column = Column { declared: declared.into(), ..Column::new(name, ColumnType::U8) };
-        Column {
-            column_type: SqlType::of(&ColumnDef::from_stored(&column)).column_type(),
-            nullable: name != 'a',
-            ..column
-        }
+        let column =
+            Column { declared_type: DeclaredType::named(declared), ..Column::new(name, ColumnType::U8) };
+        Column { column_type: SqlType::of(&column).column_type(), nullable: name != 'a', ..column }
     });
-    let table = schema::Table { id: TableId(1), ..schema::Table::new("t", columns.collect(), vec![0]) };
+    let table = catalog::Table { id: TableId(1), ..catalog::Table::new("t", columns.collect(), vec![0]) };
     let catalog = Catalog { version: 1, tables: vec![table], next_table: 2, ..Catalog::default() };
     let tables = SharedTables::new();
     tables.publish(Tables::new(1, &catalog, 8).unwrap());

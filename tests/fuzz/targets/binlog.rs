@@ -14,11 +14,7 @@ use twofold_cluster_client::tables::Tables;
 use twofold_expr::types::SqlType;
 use twofold_fuzz::{SEPARATOR, chunks};
 use twofold_proto::{
-    catalog::{
-        ColumnDef, TableDef,
-        mysql_replication::BinaryLog,
-        schema::{Column, ColumnType, Table},
-    },
+    catalog::{Column, DeclaredType, Table, mysql_replication::BinaryLog, schema::ColumnType},
     ids::TableId,
     message::Catalog,
     row::value::Value,
@@ -45,12 +41,11 @@ fn columns() -> Vec<(&'static str, Value)> {
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let column = |(at, (declared, _)): (usize, (&str, Value))| {
-        let column = Column { declared: declared.into(), ..Column::new(format!("c{at}"), ColumnType::U8) };
-        Column {
-            column_type: SqlType::of(&ColumnDef::from_stored(&column)).column_type(),
-            nullable: at > 0,
-            ..column
-        }
+        let column = Column {
+            declared_type: DeclaredType::named(declared),
+            ..Column::new(format!("c{at}"), ColumnType::U8)
+        };
+        Column { column_type: SqlType::of(&column).column_type(), nullable: at > 0, ..column }
     };
     let columns = columns().into_iter().enumerate().map(column).collect();
     Table { id: TableId(1), ..Table::new("d.t", columns, vec![0]) }
@@ -73,7 +68,7 @@ fn seed(write: impl FnOnce(&mut Events)) -> Vec<u8> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let (encoder, mut row) = (TableEncoder::new(&TableDef::from_stored(&TABLE)), Vec::new());
+    let (encoder, mut row) = (TableEncoder::new(&TABLE), Vec::new());
     encoder.put_row(&columns().into_iter().map(|(_, value)| value).collect::<Vec<_>>(), &mut row);
     let rows = [(RowsKind::Insert, 1), (RowsKind::Update, 2), (RowsKind::Delete, 1)].map(|(kind, images)| {
         seed(|events| {

@@ -7,8 +7,8 @@ use twofold_apinode_server::http::read_body;
 use twofold_expr::types::SqlType;
 use twofold_proto::{
     catalog::{
-        ColumnDef,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        Column, DeclaredType, Index, Table,
+        schema::{ColumnType, Schema},
     },
     ids::IndexId,
 };
@@ -23,9 +23,9 @@ const TYPES: &str = "int|varchar(9)|bigint unsigned|mediumint|decimal(18,4)|deci
 /// The columns are named `a`, `b` and so on.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let column = |(name, declared): (char, &str)| {
-        let column = Column { declared: declared.into(), ..Column::new(name, ColumnType::U8) };
         let column =
-            Column { column_type: SqlType::of(&ColumnDef::from_stored(&column)).column_type(), ..column };
+            Column { declared_type: DeclaredType::named(declared), ..Column::new(name, ColumnType::U8) };
+        let column = Column { column_type: SqlType::of(&column).column_type(), ..column };
         if name == 'a' { column } else { column.nullable() }
     };
     let mut table = Table::new("t", ('a'..).zip(TYPES.split('|')).map(column).collect(), vec![0]);

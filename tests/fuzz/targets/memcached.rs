@@ -16,7 +16,7 @@ use twofold_memcached::{
     login::login,
 };
 use twofold_proto::{
-    catalog::schema::{Schema, Table},
+    catalog::{Table, schema::Schema},
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     ids::{TableId, Version},

@@ -5,8 +5,8 @@ use twofold_fuzz::fixture::{self, CATALOG, NODES};
 use twofold_mgmnode::register::{Command, Origin, Proposal, Register};
 use twofold_proto::{
     catalog::{
-        CatalogReceiver, Definitions, Update,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        CatalogReceiver, Column, Definitions, Index, Table, Update,
+        schema::{ColumnType, Schema},
     },
     config::ClusterConfig,
     format::{ClusterVersion, Versioned, decode, encode},

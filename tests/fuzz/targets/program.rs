@@ -125,7 +125,7 @@ fn replies(program: Program) -> Vec<Vec<u8>> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let columns: Vec<(u16, SqlType)> = (0..).zip(schema().def().columns.iter().map(SqlType::of)).collect();
+    let columns: Vec<(u16, SqlType)> = (0..).zip(schema().columns.iter().map(SqlType::of)).collect();
     let column = |index: usize| Expr::Column(index, columns[index % columns.len()].1);
     let text = |text: &str| Expr::Constant(text.into(), SqlType::Varchar(9));
     let number =

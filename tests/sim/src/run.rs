@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
     access::{Grant, Scope},
-    catalog::schema::Index,
+    catalog::Index,
     error::ErrorCode,
     ids::{PartitionId, TransactionId},
     machine::Machine,
@@ -229,7 +229,7 @@ impl Run<'_> {
                     true => CatalogChange::CreateTable(table),
                     false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
                 };
-                let answer = self.ask(client, Request::Change(change));
+                let answer = self.ask(client, Request::Change(change.into()));
                 assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");
             }
         }

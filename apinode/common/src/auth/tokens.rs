@@ -24,7 +24,7 @@ use twofold_cluster_client::{
     tables::TOKEN_KEY_TABLE,
 };
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     error::{Error, ErrorClass, ErrorCode},
     failure::TransactionToken,
     message::CatalogChange,
@@ -67,7 +67,7 @@ impl TokenKey {
                     hmac::Key::new(hmac::HMAC_SHA256, key);
                 return tables.version;
             }
-            let create = Request::Change(CatalogChange::CreateTable(key_table()));
+            let create = Request::Change(CatalogChange::CreateTable(key_table()).into());
             if let Answer::Failed(failure) = handle.submit(create).await
                 && failure.error.code != ErrorCode::TableExists
             {

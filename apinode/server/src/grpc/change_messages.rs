@@ -6,7 +6,7 @@ use twofold_apinode_common::auth::access::held;
 use twofold_expr::{declared::type_text, types::SqlType, value::Datum};
 use twofold_grpc::v1::{self as pb, row_change, schema_change as kinds, value::Kind};
 use twofold_proto::{
-    catalog::{ColumnDef, constraint::split_name, schema::ColumnType, stored_program::ProgramKind},
+    catalog::{Column, constraint::split_name, schema::ColumnType, stored_program::ProgramKind},
     error::Error,
     row::value::ValueRef,
 };
@@ -22,7 +22,7 @@ use crate::service::query::sql_value;
 /// A column's stored and declared types.
 type Types = (ColumnType, SqlType);
 
-fn types(column: &ColumnDef) -> Types {
+fn types(column: &Column) -> Types {
     (column.column_type, SqlType::of(column))
 }
 
@@ -82,9 +82,10 @@ impl RowEncoder {
 fn definition(change: &SchemaChange, identity: &Identity) -> Option<(kinds::Object, String)> {
     let name = split_name(&change.name).1;
     match &change.object {
-        Object::Table(table) => {
-            Some((kinds::Object::Table, create_statement(name, table.schema.def(), None, &table.constraints)))
-        }
+        Object::Table(table) => Some((
+            kinds::Object::Table,
+            create_statement(name, table.schema.table(), None, &table.constraints),
+        )),
         Object::View(view) => {
             let is_shown = held(identity, &view.name).contains(Privilege::Select | Privilege::ShowView);
             is_shown.then(|| (kinds::Object::View, views::create_statement(view, quoted(name), &view.query)))
@@ -94,6 +95,7 @@ fn definition(change: &SchemaChange, identity: &Identity) -> Option<(kinds::Obje
                 ProgramKind::Procedure => kinds::Object::Procedure,
                 ProgramKind::Function => kinds::Object::Function,
                 ProgramKind::Trigger => kinds::Object::Trigger,
+                ProgramKind::Event => return None,
             };
             Some((kind, programs::visible_definition(identity, program)?))
         }
@@ -131,7 +133,7 @@ pub(super) fn schema_change(change: &SchemaChange, identity: &Identity) -> Optio
     Some(message)
 }
 
-fn column(column: &ColumnDef) -> kinds::Column {
+fn column(column: &Column) -> kinds::Column {
     kinds::Column {
         name: column.name.clone(),
         r#type: type_text(column),

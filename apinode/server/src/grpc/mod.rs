@@ -47,7 +47,7 @@ use twofold_grpc::{
     v1::{self as pb, twofold_server},
 };
 use twofold_proto::{
-    catalog::{constraint::split_name, disk_table::Storage},
+    catalog::{Table, constraint::split_name, disk_table::Storage},
     error::{Error, ErrorCode},
     message::{CatalogChange, TransactionState},
 };
@@ -238,7 +238,7 @@ impl Twofold {
             what,
             &known,
             permission,
-            CatalogChange::CreateTable(table.with_storage(storage)),
+            CatalogChange::CreateTable(Table { storage, ..table }),
             allowed,
         )
         .await?;
@@ -268,7 +268,7 @@ impl Twofold {
     }
 
     async fn try_change(&self, change: CatalogChange, allowed: Option<ErrorCode>) -> Result<(), Status> {
-        match self.service.handle.submit(Ask::Change(change)).await {
+        match self.service.handle.submit(Ask::Change(change.into())).await {
             Answer::Catalog(version) => {
                 self.service.handle.tables().wait_for(version).await;
                 Ok(())
@@ -466,7 +466,7 @@ impl twofold_server::Twofold for Twofold {
         let identity = identity(&known)?;
         let tables = Permitted { tables: &tables, identity: &identity };
         let schema = tables.table(&request.get_ref().name).map_err(error_status)?;
-        let table = Some(results::definition(schema.def()));
+        let table = Some(results::definition(schema.table()));
         let storage = if schema.is_on_disk() { pb::Storage::Disk } else { pb::Storage::Memory };
         Ok(Response::new(pb::DescribeTableResponse {
             table,

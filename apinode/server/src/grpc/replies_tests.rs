@@ -2,7 +2,7 @@ use proptest::{collection::vec, option, prelude::*, sample::Index};
 use prost::Message;
 use twofold_client_driver::assemble::Shape;
 use twofold_proto::{
-    catalog::schema,
+    catalog,
     error::ErrorCode,
     ids::{Epoch, Version},
     operation::result::{ResultCode, ResultHead},
@@ -42,13 +42,13 @@ fn table() -> impl Strategy<Value = (Arc<Schema>, Vec<Value>, usize)> {
         |(id, owner, others, original)| {
             let original = 2 + original.index(others.len() + 1);
             let mut columns = vec![
-                schema::Column::new("owner", ColumnType::Text { max_chars: 5 }),
-                schema::Column::new("id", ColumnType::I32),
+                catalog::Column::new("owner", ColumnType::Text { max_chars: 5 }),
+                catalog::Column::new("id", ColumnType::I32),
             ];
             let mut values = vec![owner.into(), Value::Int(id.into())];
             for ((column_type, value), is_null, name) in others {
                 let mut column =
-                    schema::Column::new(format!("{}{}", "x".repeat(name), columns.len()), column_type)
+                    catalog::Column::new(format!("{}{}", "x".repeat(name), columns.len()), column_type)
                         .nullable();
                 if columns.len() >= original {
                     (column.since, column.default) = (2, Some(value.clone()).filter(|_| !is_null));
@@ -56,7 +56,7 @@ fn table() -> impl Strategy<Value = (Arc<Schema>, Vec<Value>, usize)> {
                 columns.push(column);
                 values.push(if is_null { Value::Null } else { value });
             }
-            let table = schema::Table { version: 2, ..schema::Table::new("t", columns, vec![1, 0]) };
+            let table = catalog::Table { version: 2, ..catalog::Table::new("t", columns, vec![1, 0]) };
             (Arc::new(Schema::new(table).unwrap()), values, original)
         },
     )
@@ -104,7 +104,7 @@ proptest! {
         // Both tables have the same ID, as the definitions before and after a change do.
         let mut writer = Writer::default();
         for (schema, values, original) in tables {
-            let older = Schema::new(schema::Table::new("t", schema.columns[..original].to_vec(), vec![1, 0])).unwrap();
+            let older = Schema::new(catalog::Table::new("t", schema.columns[..original].to_vec(), vec![1, 0])).unwrap();
             for layout in [&older, &schema] {
                 let (key, body) = encode_row(layout, &values[..layout.columns.len()]).unwrap();
                 let row = expected_row(&schema, &values, 0..values.len() as u16);
@@ -155,8 +155,8 @@ proptest! {
 #[test]
 fn missing_rows_failures_and_malformed_rows_have_results_of_their_own() {
     let columns = [("id", ColumnType::U8), ("text", ColumnType::Text { max_chars: 5 })];
-    let columns = columns.map(|(name, column_type)| schema::Column::new(name, column_type));
-    let shape = read(&Arc::new(Schema::new(schema::Table::new("t", columns.into(), vec![0])).unwrap()));
+    let columns = columns.map(|(name, column_type)| catalog::Column::new(name, column_type));
+    let shape = read(&Arc::new(Schema::new(catalog::Table::new("t", columns.into(), vec![0])).unwrap()));
     let signed = |failure: &Failure| pb::Result { token: "signed".into(), ..failed(failure) };
     let (mut writer, mut missing) = (Writer::default(), Vec::new());
     ResultHead::new(ResultCode::NotFound).encode(&mut missing);

@@ -7,7 +7,7 @@ use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
     catalog::{
-        ColumnDef, DeclaredType,
+        Column, DeclaredType,
         schema::{ColumnType, Schema},
     },
     error::{Error, ErrorCode, counted},
@@ -38,12 +38,12 @@ pub(super) fn catalog_name(table: &str) -> &str {
     }
 }
 
-fn column<'s>(schema: &'s Schema, name: &str) -> Result<&'s ColumnDef, Error> {
+fn column<'s>(schema: &'s Schema, name: &str) -> Result<&'s Column, Error> {
     Ok(schema.column(assemble::column(schema, name)?))
 }
 
 /// The columns of the primary key, which must be `count`.
-pub(super) fn key_columns(schema: &Schema, count: usize) -> Result<impl Iterator<Item = &ColumnDef>, Error> {
+pub(super) fn key_columns(schema: &Schema, count: usize) -> Result<impl Iterator<Item = &Column>, Error> {
     if count != schema.primary_key.len() {
         let expected = counted(schema.primary_key.len(), "column");
         let text = format!("the primary key of table `{}` has {expected}, not {count}", schema.name);
@@ -54,7 +54,7 @@ pub(super) fn key_columns(schema: &Schema, count: usize) -> Result<impl Iterator
 
 fn primary_key(schema: &Schema, given: Option<Json<'_>>) -> Result<Vec<pb::Value>, Error> {
     let given = required(given, "key")?;
-    let value = |(column, value): (&ColumnDef, Json<'_>)| operand(column, value.scalar("key")?);
+    let value = |(column, value): (&Column, Json<'_>)| operand(column, value.scalar("key")?);
     if !given.is_array() {
         return key_columns(schema, 1)?.zip([given]).map(value).collect();
     }
@@ -67,7 +67,7 @@ pub(super) fn named(
     schema: &Schema,
     given: Option<Json<'_>>,
     name: &str,
-    mut convert: impl FnMut(&ColumnDef, Scalar<'_>) -> Result<pb::Value, Error>,
+    mut convert: impl FnMut(&Column, Scalar<'_>) -> Result<pb::Value, Error>,
 ) -> Result<Named, Error> {
     let mut values = Named::new();
     let Some(given) = given else { return Ok(values) };
@@ -106,7 +106,7 @@ pub(super) fn conditions(
         .collect()
 }
 
-fn compare(column: &ColumnDef, comparator: Comparator, value: pb::Value) -> Test {
+fn compare(column: &Column, comparator: Comparator, value: pb::Value) -> Test {
     Test::Compare(pb::condition::Compare {
         column: column.name.clone(),
         comparator: comparator.into(),
@@ -157,13 +157,13 @@ fn condition(schema: &Schema, given: Json<'_>) -> Result<Test, Error> {
     })
 }
 
-fn unsupported(change: &str, column: &ColumnDef) -> Error {
+fn unsupported(change: &str, column: &Column) -> Error {
     let text = format!("cannot {change} column `{}` of type {}; use SQL", column.name, SqlType::of(column));
     Error::new(ErrorCode::BadColumn, text)
 }
 
 /// The condition that a sum stays in the column's declared range, where that is narrower than what data nodes check.
-fn range_guard(column: &ColumnDef, addend: &pb::Value) -> Result<Option<pb::Condition>, Error> {
+fn range_guard(column: &Column, addend: &pb::Value) -> Result<Option<pb::Condition>, Error> {
     let Declared { sql_type, format, .. } = Declared::of(column);
     let range = match sql_type {
         SqlType::Decimal { .. } if column.column_type == ColumnType::I64 => {
@@ -191,12 +191,12 @@ fn assignments(
     [set, add, append, prepend]: [Option<Json<'_>>; 4],
     conditions: &mut Vec<pb::Condition>,
 ) -> Result<pb::Assignments, Error> {
-    let addend = |column: &ColumnDef, value: Scalar<'_>| {
+    let addend = |column: &Column, value: Scalar<'_>| {
         let value = operand(column, value)?;
         conditions.extend(range_guard(column, &value)?);
         Ok(value)
     };
-    let affix = |column: &ColumnDef, value: Scalar<'_>| match SqlType::of(column) {
+    let affix = |column: &Column, value: Scalar<'_>| match SqlType::of(column) {
         SqlType::Varchar(_) | SqlType::Text(_) | SqlType::Varbinary(_) | SqlType::Blob(_) => {
             operand(column, value)
         }

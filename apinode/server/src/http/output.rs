@@ -16,7 +16,7 @@ use twofold_client_driver::{
 };
 use twofold_expr::{types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::{ColumnDef, schema::Schema},
+    catalog::{Column, schema::Schema},
     ids::TableId,
     operation::result::ReturnedRow,
     row::value::ValueRef,
@@ -171,11 +171,11 @@ struct Members {
 impl Members {
     fn new(schema: &Schema) -> Members {
         let mut names = Output::default();
-        let prepare = |column: &ColumnDef| {
+        let prepare = |column: &Column| {
             let start = names.bytes.len();
             (SqlType::of(column), start..names.name(&column.name).bytes.len())
         };
-        let columns = schema.def().columns.iter().map(prepare).collect();
+        let columns = schema.columns.iter().map(prepare).collect();
         Members { names: names.bytes, columns }
     }
 }

@@ -19,11 +19,11 @@ pub(super) async fn describe(call: Call) -> Result<Response, Problem> {
     call.parameters(&[])?;
     let (tables, identity) = (call.service().handle.tables().newest(), call.user.current_identity()?);
     let schema = Permitted { tables: &tables, identity: &identity }.table(catalog_name(&call.subject()?))?;
-    let table = definition(schema.def());
-    let columns =
-        schema.def().columns.iter().map(
-            |column| json!({ "name": column.name, "type": type_text(column), "nullable": column.nullable }),
-        );
+    let table = definition(schema.table());
+    let columns = schema
+        .columns
+        .iter()
+        .map(|column| json!({ "name": column.name, "type": type_text(column), "nullable": column.nullable }));
     let indexes = table
         .indexes
         .iter()

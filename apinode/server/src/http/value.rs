@@ -13,7 +13,7 @@ use twofold_expr::{
 };
 use twofold_grpc::v1::{self as pb, value::Kind};
 use twofold_proto::{
-    catalog::{ColumnDef, schema::ColumnType},
+    catalog::{Column, schema::ColumnType},
     error::{Error, ErrorCode},
     row::value::Value,
 };
@@ -30,12 +30,12 @@ pub(super) fn base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// A value to look up, compare with or add. It need not be within the column's declared range or length.
-pub(super) fn operand(column: &ColumnDef, given: Scalar<'_>) -> Result<pb::Value, Error> {
+pub(super) fn operand(column: &Column, given: Scalar<'_>) -> Result<pb::Value, Error> {
     convert(column, SqlType::of(column), given).map(message)
 }
 
 /// A value to store, checked as by an INSERT in strict mode.
-pub(super) fn stored(column: &ColumnDef, given: Scalar<'_>) -> Result<pb::Value, Error> {
+pub(super) fn stored(column: &Column, given: Scalar<'_>) -> Result<pb::Value, Error> {
     let sql_type = SqlType::of(column);
     let value = convert(column, sql_type, given)?;
     // In a new row, it asks for the next id. Elsewhere the operation refuses it.
@@ -61,12 +61,12 @@ fn message(value: Value) -> pb::Value {
     }
 }
 
-fn store_as(datum: &Datum, column: &ColumnDef, sql_type: SqlType) -> Result<Value, Error> {
+fn store_as(datum: &Datum, column: &Column, sql_type: SqlType) -> Result<Value, Error> {
     stored_value(datum, column, sql_type, 1, &Context::new(&[], Kept::default()))
         .map_err(|error| Error::new(ErrorCode::BadValue, error.text.trim_end_matches(" at row 1")))
 }
 
-fn convert(column: &ColumnDef, sql_type: SqlType, given: Scalar<'_>) -> Result<Value, Error> {
+fn convert(column: &Column, sql_type: SqlType, given: Scalar<'_>) -> Result<Value, Error> {
     let value = match given {
         Scalar::Null => Some(Value::Null),
         Scalar::Text(text) if sql_type.is_text() => Some(text.into_owned().into()),
@@ -79,7 +79,7 @@ fn convert(column: &ColumnDef, sql_type: SqlType, given: Scalar<'_>) -> Result<V
     value.ok_or_else(|| misfit(column, sql_type))
 }
 
-fn number(column: &ColumnDef, sql_type: SqlType, text: &str) -> Option<Value> {
+fn number(column: &Column, sql_type: SqlType, text: &str) -> Option<Value> {
     let exact = || Datum::parse_exact(text).filter(|_| split_number(text).1);
     let finite = |value: f64| value.is_finite().then_some(Value::Float(value));
     match sql_type {
@@ -102,7 +102,7 @@ fn number(column: &ColumnDef, sql_type: SqlType, text: &str) -> Option<Value> {
 }
 
 /// Reads a date or time at full precision; `None` for a DATE with a time of day.
-fn temporal(column: &ColumnDef, sql_type: SqlType, text: &str) -> Result<Option<Value>, Error> {
+fn temporal(column: &Column, sql_type: SqlType, text: &str) -> Result<Option<Value>, Error> {
     let widest = if matches!(sql_type, SqlType::Time(_)) { SqlType::Time(6) } else { SqlType::DateTime(6) };
     Ok(match store_as(&text.strip_suffix('Z').unwrap_or(text).into(), column, widest)? {
         Value::Int(at) if sql_type == SqlType::Date => {
@@ -112,7 +112,7 @@ fn temporal(column: &ColumnDef, sql_type: SqlType, text: &str) -> Result<Option<
     })
 }
 
-fn misfit(column: &ColumnDef, sql_type: SqlType) -> Error {
+fn misfit(column: &Column, sql_type: SqlType) -> Error {
     let wanted = match sql_type {
         SqlType::Bool => "true or false".into(),
         SqlType::Json => "a JSON document".into(),

@@ -7,7 +7,10 @@ use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Operations, Options, Request, Results};
 use twofold_memcached::item;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     error::{Error, ErrorCode},
     ids::PartitionId,
     operation::{

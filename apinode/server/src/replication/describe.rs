@@ -1,10 +1,7 @@
 //! Formats the keys and rows of conflicts.
 
 use twofold_expr::{types::SqlType, value::Datum};
-use twofold_proto::{
-    catalog::{ColumnDef, schema::Column},
-    row::value::Value,
-};
+use twofold_proto::{catalog::Column, row::value::Value};
 
 /// A JSON object of SQL values, in column order. Binary values are hexadecimal, and TIMESTAMP values are in UTC.
 pub(super) fn describe(values: &[(&Column, Value)]) -> String {
@@ -18,7 +15,7 @@ fn quoted(text: &str) -> String {
 }
 
 fn json(column: &Column, value: &Value) -> String {
-    let sql_type = SqlType::of(&ColumnDef::from_stored(column));
+    let sql_type = SqlType::of(column);
     match Datum::from_column(value.clone(), column.column_type, sql_type) {
         Datum::Null => "null".into(),
         whole @ (Datum::Int(_) | Datum::UInt(_)) => whole.text(),

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use twofold_client_driver::assemble::Assembled;
 use twofold_cluster_client::tables::Tables;
 use twofold_proto::{
-    catalog::schema::{Column, Table},
+    catalog::{Column, Table},
     failure::Failure,
     ids::TableId,
     message::Catalog,

@@ -110,7 +110,7 @@ impl Ids {
         let mut own = self.uses.iter_mut().rev().take_while(|used| used.operation == operation);
         let generated = own.find(|used| used.explicit.is_none() && used.counter == Counter::AutoIncrement);
         let is_key = |used: &&mut Use| {
-            used.table.def().auto_increment_column().is_some_and(|id| used.table.primary_key.contains(&id))
+            used.table.auto_increment_column().is_some_and(|id| used.table.primary_key.contains(&id))
         };
         generated.filter(is_key).map(|used| used.key = Some(key.to_vec())).is_some()
     }

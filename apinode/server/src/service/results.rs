@@ -6,10 +6,7 @@ use twofold_cluster_client::request::Results;
 use twofold_expr::collation;
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
-    catalog::{
-        ColumnDef, IndexDef, TableDef,
-        schema::{ColumnType, Table},
-    },
+    catalog::{Column, Index, Table, schema::ColumnType},
     error::{Error, ErrorCode},
     failure::Failure,
     operation::{
@@ -103,7 +100,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
     let mut columns = Vec::new();
     for given in &definition.columns {
         let column_type = convert::column_type(given).map_err(|error| bad(error.text))?;
-        let mut column = ColumnDef { nullable: given.nullable, ..ColumnDef::new(&given.name, column_type) };
+        let mut column = Column { nullable: given.nullable, ..Column::new(&given.name, column_type) };
         if !given.collation.is_empty() {
             let collation = collation::by_name(&given.collation).map_err(|_| {
                 let mut known: Vec<Collation> =
@@ -122,7 +119,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
             // NULL is what a column without a default holds.
             column.default = (!fitted.is_null()).then_some(fitted);
         }
-        columns.push(column.to_stored());
+        columns.push(column);
     }
     let name = definition.name.clone();
     let index = |index: &pb::IndexDefinition| (index.name.clone(), index.columns.clone(), index.unique);
@@ -133,10 +130,10 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
 }
 
 /// The definition of a table.
-pub fn definition(table: &TableDef) -> pb::TableDefinition {
+pub fn definition(table: &Table) -> pb::TableDefinition {
     let names =
         |places: &[u16]| places.iter().map(|&place| table.columns[usize::from(place)].name.clone()).collect();
-    let index = |index: &IndexDef| pb::IndexDefinition {
+    let index = |index: &Index| pb::IndexDefinition {
         name: index.name.clone(),
         columns: names(&index.columns),
         unique: index.is_unique(),
@@ -151,7 +148,7 @@ pub fn definition(table: &TableDef) -> pb::TableDefinition {
     }
 }
 
-fn column(column: &ColumnDef) -> pb::ColumnDefinition {
+fn column(column: &Column) -> pb::ColumnDefinition {
     use pb::ColumnType as Type;
     let (kind, max_length) = match column.column_type {
         ColumnType::Bool => (Type::Bool, 0),

@@ -3,7 +3,7 @@
 use crate::common::conversation::Conversation;
 use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     config::MemcachedPrefix,
     message::CatalogChange,
     row::{collation::Collation, value::ValueRef},
@@ -22,7 +22,7 @@ fn prefix(prefix: &str, table: &str, key: &str, values: &str, flags: Option<&str
 fn create(conversation: &mut Conversation, name: &str, columns: Vec<Column>) {
     let table = Table::new(name, columns, vec![0]);
     assert!(matches!(
-        conversation.fake.answer(Request::Change(CatalogChange::CreateTable(table))),
+        conversation.fake.answer(Request::Change(CatalogChange::CreateTable(table).into())),
         Answer::Catalog(_)
     ));
 }

@@ -22,7 +22,7 @@ use crate::common::{
 };
 use twofold_apinode_mysql::Server;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Table},
+    catalog::{Column, Table, schema::ColumnType},
     error::{Error, ErrorCode},
     message::CatalogChange,
 };

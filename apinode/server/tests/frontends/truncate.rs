@@ -73,7 +73,7 @@ fn a_table_handle_follows_truncation_but_not_recreation() {
 
         cluster.drop_table("t").await.unwrap();
         cluster.create_table(definition()).await.unwrap();
-        let truncated = handle.submit(Request::Change(CatalogChange::TruncateTable("t".into()))).await;
+        let truncated = handle.submit(Request::Change(CatalogChange::TruncateTable("t".into()).into())).await;
         assert!(matches!(truncated, Answer::Catalog(_)));
         assert_eq!(cluster.run(insert(&table, 1)).await.unwrap_err().code(), ErrorCode::NoSuchTable);
     });

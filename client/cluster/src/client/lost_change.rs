@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use twofold_proto::{
     catalog::{
-        Definitions, Purpose,
+        Column, Definitions, Index, Purpose, Table,
         constraint::Constraints,
         delta::CatalogDelta,
         redefine::{Redefinition, ViewRename},
-        schema::{Column, Index, Table},
         sql_view::SqlView,
         stored_program::{ProgramChange, StoredProgram},
     },
@@ -51,7 +50,7 @@ fn is_untouched(change: &CatalogChange, before: &Definitions, after: &Definition
     };
     let same_definition = |name: &str| {
         let tables = before.table(name).zip(after.table(name));
-        tables.is_some_and(|(old, new)| (&old.stored, &old.constraints) == (&new.stored, &new.constraints))
+        tables.is_some_and(|(old, new)| (&old.table, &old.constraints) == (&new.table, &new.constraints))
     };
     let same_view = |name: &str| before.view(name).is_some() && before.view(name) == after.view(name);
     match change {
@@ -147,7 +146,7 @@ fn shows_effect(change: &CatalogChange, before: &Definitions, after: &Definition
         CatalogChange::Redefine { tables, .. } => {
             let is_evident = |change: &Redefinition| {
                 // The same names of indexes can stand for other indexes.
-                let is_new = after.table_by_id(change.old.id).is_some_and(|now| now.stored != change.old);
+                let is_new = after.table_by_id(change.old.id).is_some_and(|now| now.table != change.old);
                 match &change.constraints {
                     _ if is_unlocked(&change.old.name) && tables.len() > 1 => false,
                     Some(revision) if change.new == change.old => {

@@ -636,7 +636,7 @@ impl Client {
                 let basis = Basis::new(dependency, self.terms(None, within));
                 self.hold_answer(Owner::Request(token), Answer::Safe, basis, Vec::new());
             }
-            Request::Change(change) => self.submit_change(token, change),
+            Request::Change(change) => self.submit_change(token, *change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
             Request::Stream(request) => self.submit_stream(token, &request),
             Request::Schema => self.submit_schema(token),

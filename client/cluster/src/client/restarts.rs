@@ -50,7 +50,7 @@ fn is_destructive(change: &CatalogChange, catalog: &Definitions) -> bool {
             Some(drops) => drops.iter().any(|drop| is_destructive(drop, catalog)),
             // The leader refuses a patch that is malformed, or was made for another catalog.
             None => CatalogDelta::parse(bytes).is_ok_and(|delta| {
-                let old = |id: TableId| catalog.table_by_id(id).map(|table| &table.stored);
+                let old = |id: TableId| catalog.table_by_id(id).map(|table| &table.table);
                 let displaces = |TableEntry { table, .. }: &TableEntry| {
                     old(table.id).is_some_and(|old| displaces_data(old, table))
                 };
@@ -87,7 +87,7 @@ pub(super) fn may_rely_on_counter(call: &Call, catalog: &Definitions) -> bool {
     let operations = (0..count).map_while(|_| OperationRef::parse(&mut reader).ok());
     let mut tables =
         operations.filter(OperationRef::writes).filter_map(|write| catalog.owner_of(write.table));
-    tables.any(|table| table.def.auto_increment_column().is_some() || table.def.is_keyless())
+    tables.any(|table| table.auto_increment_column().is_some() || table.is_keyless())
 }
 
 impl Client {

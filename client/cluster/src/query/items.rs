@@ -129,7 +129,10 @@ impl Items {
 #[cfg(test)]
 mod tests {
 
-    use twofold_proto::catalog::schema::{Column, ColumnType, Index, IndexState, Table};
+    use twofold_proto::catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, IndexState},
+    };
 
     use super::*;
 

@@ -4,10 +4,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    catalog::{
-        schema::{Index, IndexState},
-        unique::entry_changes,
-    },
+    catalog::{Index, schema::IndexState, unique::entry_changes},
     error::{Error, ErrorClass, ErrorCode},
     ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
     link::links::LinkId,
@@ -129,7 +126,7 @@ impl CoordinatorState {
             cx.tables.with_upkeep().map(|plan| &plan.schema).filter(|schema| schema.has_entry_tables())
         {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
-            let with_entries = schema.indexes.iter().filter(|index| schema.entry_table_id(index).is_some());
+            let with_entries = schema.indexes.iter().filter(|index| index.entry_table_id().is_some());
             let building: Vec<IndexId> = with_entries.filter(is_building).map(|index| index.id).collect();
             if !building.is_empty() {
                 indexes.insert(schema.id, building);

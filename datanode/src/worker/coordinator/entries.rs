@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     catalog::{
+        Index,
         global_index::ROW_KEY_BYTES_MAX,
-        schema::{Index, Schema},
+        schema::Schema,
         unique::{EntryChange, ROW_COLUMN, duplicate, named_row},
     },
     error::{Error, ErrorCode},
@@ -306,7 +307,7 @@ impl Entries {
 /// The index that has its entries in this table, and its own table.
 fn index_of(tables: &Tables, entries: TableId) -> Option<(&Schema, &Index)> {
     let schema = &**tables.get(tables.catalog().owner_of(entries)?.id)?;
-    Some((schema, schema.indexes.iter().find(|index| schema.entry_table_id(index) == Some(entries))?))
+    Some((schema, schema.indexes.iter().find(|index| index.entry_table_id() == Some(entries))?))
 }
 
 /// The index has gone, or the table, or it is not known everywhere yet.

@@ -12,7 +12,7 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::{Error, ErrorCode},
     ids::{IndexId, PartitionId},
     message::Image,

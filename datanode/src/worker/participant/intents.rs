@@ -1,7 +1,7 @@
 //! Weakens the lock of a read whose binding states its [`Intent`]. See `docs/internals/locking.md`.
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::{Error, ErrorCode},
     ids::PartitionId,
     operation::{

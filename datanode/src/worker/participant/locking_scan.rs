@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     ids::{PartitionId, TableId, TransactionId},
     limits::{ENTRY_BYTES_MAX, SCAN_BATCH_BYTES},
     link::links::LinkId,

@@ -4,7 +4,7 @@
 //! as ordinary operations, in the same event-loop iteration. It waits only for prepared transactions, and only before a chunk.
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     error::Error,
     ids::{PartitionId, TransactionId},
     limits::TRANSACTION_BYTES_MAX,

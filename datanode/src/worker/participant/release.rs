@@ -64,8 +64,7 @@ impl ParticipantState {
         }
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
         let is_new = cx.store.row(table, partition, tag, key).is_none();
-        let is_entry =
-            cx.tables.get(table).is_some_and(|schema| schema.def().purpose == Purpose::IndexEntries);
+        let is_entry = cx.tables.get(table).is_some_and(|schema| schema.purpose == Purpose::IndexEntries);
         self.take_back(cx, slot, partition, write.lock, |taken| match taken & FOR_INSERT {
             0 => (taken >> 1) as u32 == write.statement && (is_new || is_entry),
             _ => is_new,

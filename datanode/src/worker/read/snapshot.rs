@@ -243,7 +243,7 @@ impl Snapshots {
         );
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
         for published in new.iter().filter(|schema| !schema.is_hidden() && self.hidden.contains(&schema.id)) {
-            for id in published.def().entry_table_ids().chain(published.copies).chain([published.id]) {
+            for id in published.entry_table_ids().chain(published.copies).chain([published.id]) {
                 known.remove(&id.0);
             }
         }
@@ -260,7 +260,7 @@ impl Snapshots {
         // Until an index is public, rows can lack their entries.
         for schema in new {
             let unbuilt = schema.indexes.iter().filter(|index| !index.is_public());
-            for entries in unbuilt.filter_map(|index| schema.entry_table_id(index)) {
+            for entries in unbuilt.filter_map(|index| index.entry_table_id()) {
                 self.readable_since.remove(&entries.0);
             }
         }

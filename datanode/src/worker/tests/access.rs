@@ -3,9 +3,9 @@
 use twofold_proto::{
     access::{Grant, Scope, transaction_number},
     catalog::{
+        Index,
         constraint::{Constraints, ForeignKey, ReferentialAction},
         hidden::hidden_name,
-        schema::Index,
     },
     ids::{IndexId, TableSet},
     link::Link,

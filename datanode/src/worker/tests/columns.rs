@@ -1,6 +1,6 @@
 //! Columns that come to a table with rows: workers hear of it one after the other.
 
-use twofold_proto::{catalog::schema::Index, ids::IndexId};
+use twofold_proto::{catalog::Index, ids::IndexId};
 
 use super::*;
 

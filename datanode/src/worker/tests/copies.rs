@@ -1,7 +1,7 @@
 //! Fully replicated tables: two groups of one node each, of which one has a row and the other its copy.
 
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     ids::IndexId,
     message::{TransactionConf, UNDO},
     operation::filter::Comparison,

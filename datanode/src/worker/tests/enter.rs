@@ -1,7 +1,7 @@
 //! A unique index that comes to a table with rows.
 
 use twofold_proto::{
-    catalog::schema::{Index, IndexState},
+    catalog::{Index, schema::IndexState},
     ids::{IndexId, PartitionId, TableId},
 };
 

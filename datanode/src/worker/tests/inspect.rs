@@ -1,7 +1,7 @@
 //! What a worker tells people of itself.
 
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     ids::IndexId,
     message::{FragmentReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionStage},
     operation::BodyRef,

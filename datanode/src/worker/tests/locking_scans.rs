@@ -1,7 +1,7 @@
 //! Scan steps that report locked and uncommitted rows, and key locks that end early.
 
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     ids::IndexId,
     message::{RangeConf, RangeReq, UNDO},
     operation::{

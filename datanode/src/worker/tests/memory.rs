@@ -1,6 +1,6 @@
 //! Writes when `data_memory` is full.
 
-use twofold_proto::{catalog::schema::Index, ids::IndexId, message::TransactionRef};
+use twofold_proto::{catalog::Index, ids::IndexId, message::TransactionRef};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Writes to a table with a unique index.
 
 use twofold_proto::{
-    catalog::schema::Index,
+    catalog::Index,
     error::Error,
     ids::{IndexId, PartitionId, TableId},
 };

@@ -204,7 +204,7 @@ impl Worker {
             let old = old.filter(|old| !old.is_hidden() || new.purpose.is_hidden());
             if old.is_some_and(|old| {
                 old.name != new.name
-                    || !new.stored.columns.starts_with(&old.columns)
+                    || !new.columns.starts_with(&old.columns)
                     || previous.triggers(&old.name) != catalog.triggers(&new.name)
             }) {
                 redefined.insert(new.id);
@@ -220,10 +220,8 @@ impl Worker {
                     changes.former_names.insert(old.name.clone(), new.id);
                 }
             }
-            let keeps_partitions = old.is_none_or(|old| {
-                let (old, new) = (old.def(), &new.def);
-                (&old.partitioning, &old.purge) == (&new.partitioning, &new.purge)
-            });
+            let keeps_partitions =
+                old.is_none_or(|old| (&old.partitioning, &old.purge) == (&new.partitioning, &new.purge));
             let is_current = |last: &&LastChange| {
                 last.schema_version == new.version && keeps_partitions && !redefined.contains(&new.id)
             };

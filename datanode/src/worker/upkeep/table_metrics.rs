@@ -103,12 +103,7 @@ impl Worker {
 fn begin_table_sums(cx: &Context, sums: &mut TableSums) {
     let parts_of = |table: TableId| {
         let schema = &cx.tables[table];
-        schema
-            .def()
-            .entry_table_ids()
-            .chain(schema.copies)
-            .chain(schema.parts())
-            .map(move |part| (part, table))
+        schema.entry_table_ids().chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
     };
     let told: Vec<TableId> = cx.tables.catalog().tables().take(TABLES_TOLD).map(|table| table.id).collect();
     let mut owners: Vec<(TableId, TableId)> =

@@ -101,9 +101,8 @@ impl WritePlan {
         let is_closed = schema.is_closed();
         let role = if schema.is_frozen() || schema.is_link_target() { Role::ReadOnly } else { schema.role() };
         // Internal tables inherit the columns of their owner, but nobody computes their values.
-        let has_generated_columns =
-            !is_internal && schema.next().unwrap_or(&schema).def().has_generated_columns();
-        let purge = schema.def().purge.as_ref().filter(|_| !is_internal);
+        let has_generated_columns = !is_internal && schema.next().unwrap_or(&schema).has_generated_columns();
+        let purge = schema.purge.as_ref().filter(|_| !is_internal);
         let mysql_limits = MysqlLimits::compile(&schema).map(Box::new);
         let is_plain = !(schema.is_followed()
             || schema.owns_parts()
@@ -114,7 +113,7 @@ impl WritePlan {
         // A backup applies a batched write before its primary does.
         let batching = if is_closed
             || role != Role::Ordinary
-            || schema.def().reads_backups()
+            || schema.reads_backups()
             // A batch is paced by its number of rows, and finding a row's terms takes much longer than writing it.
             || !schema.search_indexes().is_empty()
         {
@@ -144,7 +143,7 @@ impl WritePlan {
             is_logged: if is_internal {
                 schema.name == parts_table(schema.id).name
             } else {
-                schema.def().is_logged()
+                schema.is_logged()
             },
             has_cold_rows: had_cold_rows || schema.is_on_disk(),
             is_cache: schema.is_cache() && role == Role::Ordinary && !schema.is_hidden(),
@@ -165,13 +164,10 @@ impl WritePlan {
     /// Whether background work can concern the table: the backfill of an entry table or of copies, eviction, the sweep of Redis
     /// pages or the export of stamps. Such work never looks at other tables, however many there are.
     pub fn needs_upkeep(&self) -> bool {
-        self.schema
-            .indexes
-            .iter()
-            .any(|index| self.schema.entry_table_id(index).is_some() && !index.is_public())
+        self.schema.indexes.iter().any(|index| index.entry_table_id().is_some() && !index.is_public())
             || self.copies.is_some()
             || self.is_cache
-            || self.schema.def().purpose.is_redis()
+            || self.schema.purpose.is_redis()
             || matches!(self.schema.role(), Role::Active { .. })
     }
 
@@ -218,10 +214,7 @@ impl WritePlan {
 
 #[cfg(test)]
 mod tests {
-    use twofold_proto::catalog::{
-        ColumnDef, Generated,
-        schema::{Column, ColumnType, Table},
-    };
+    use twofold_proto::catalog::{Column, Generated, Table, schema::ColumnType};
 
     use super::*;
 
@@ -249,7 +242,7 @@ mod tests {
     fn generated_columns_of_internal_tables_do_not_count() {
         let mut table = table();
         let generated = Some(Generated { expression: "`id` + 1".into(), is_stored: true });
-        table.columns[1] = ColumnDef { generated, ..ColumnDef::from_stored(&table.columns[1]) }.to_stored();
+        table.columns[1].generated = generated;
         let schema = Arc::new(Schema::new(table).unwrap());
         let [declared, internal] =
             [false, true].map(|is_internal| WritePlan::compile(schema.clone(), is_internal, false));

@@ -19,7 +19,7 @@ pub(in crate::worker) struct Rules {
 impl Rules {
     /// `None` if the table has none. The statement that fills a hidden table checks its rows.
     pub fn compile(schema: &Schema) -> Option<Rules> {
-        let restricted = (0..).zip(&schema.def().columns).filter(|(_, column)| domain::is_restricted(column));
+        let restricted = (0..).zip(&schema.columns).filter(|(_, column)| domain::is_restricted(column));
         let rules = Rules {
             columns: restricted.map(|(at, _)| at).collect(),
             partitions: Partitions::compile(schema),
@@ -72,16 +72,16 @@ pub(super) struct Partitions(Option<Box<RowCheck>>);
 impl Partitions {
     /// `None` if every row has a partition.
     pub fn compile(schema: &Schema) -> Option<Partitions> {
-        let check = || match &schema.def().coverage {
+        let check = || match &schema.coverage {
             Some(Coverage::Checked(check)) => RowCheck::new(check, schema).ok().map(Box::new),
             _ => None,
         };
-        (schema.def().may_lack_partition() && !schema.is_hidden()).then(|| Partitions(check()))
+        (schema.may_lack_partition() && !schema.is_hidden()).then(|| Partitions(check()))
     }
 
     /// Checks a new row. SQL has tested its own rows.
     pub fn admit(&self, row: &RowRef<'_>, is_of_sql: bool) -> Result<(), Error> {
-        let table = row.schema().def();
+        let table = row.schema().table();
         let (code, problem) = match self.0.as_ref().and_then(|check| check.is_violated(row).ok()) {
             Some(true) => (ErrorCode::CheckViolated, "has no partition for this row"),
             Some(false) => return Ok(()),

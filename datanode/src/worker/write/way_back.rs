@@ -24,7 +24,7 @@ impl MysqlLimits {
         if !schema.has_way_back() {
             return None;
         }
-        let timestamps: Vec<u16> = timestamp_columns(schema.def()).map(|(at, _)| at).collect();
+        let timestamps: Vec<u16> = timestamp_columns(schema.table()).map(|(at, _)| at).collect();
         let partitions = Partitions::compile(schema);
         (!timestamps.is_empty() || partitions.is_some()).then_some(MysqlLimits { timestamps, partitions })
     }
@@ -34,7 +34,7 @@ impl MysqlLimits {
         let schema = row.schema();
         for &at in &self.timestamps {
             if !is_mysql_timestamp(&row.get(at)?) {
-                return Err(refused_timestamp(schema.def(), schema.column(at)));
+                return Err(refused_timestamp(schema.table(), schema.column(at)));
             }
         }
         self.partitions.as_ref().map_or(Ok(()), |partitions| partitions.admit(row, is_of_sql))

@@ -1,7 +1,7 @@
 //! When the columns that a table is given are there.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType},
+    catalog::{Column, schema::ColumnType},
     ids::WorkerId,
     message::CatalogChange,
 };

@@ -1,7 +1,7 @@
 //! When the build of an index is over.
 
 use twofold_proto::{
-    catalog::schema::{Index, IndexState},
+    catalog::{Index, schema::IndexState},
     error::{Error, ErrorCode},
     ids::{ViewNumber, WorkerId},
     message::CatalogChange,

@@ -219,8 +219,7 @@ fn a_cluster_that_was_stopped_as_a_whole_goes_on_from_its_disks() {
     let known: View = driver.probe_ref(nodes[0]).view().unwrap();
     nodes.into_iter().for_each(|node| driver.end(node));
     lose_all(&mut driver, &config);
-    let tables =
-        vec![twofold_proto::catalog::schema::Table { id: twofold_proto::ids::TableId(1), ..table("t") }];
+    let tables = vec![twofold_proto::catalog::Table { id: twofold_proto::ids::TableId(1), ..table("t") }];
     let catalog = Catalog { version: 4, tables, next_table: 2, ..Catalog::default() };
     let nodes = ["11b", "12b"].map(|name| {
         let node = driver.data_node_with(life(name), 1, Epoch::new(1, 70));

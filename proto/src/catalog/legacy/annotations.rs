@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 /// Values by their names.
-pub(crate) type Annotations = BTreeMap<String, String>;
+pub(super) type Annotations = BTreeMap<String, String>;
 
 /// Splits off the last annotation, and returns its escaped name and value.
 fn split_last(declared: &str) -> Option<(&str, (&str, &str))> {
@@ -15,13 +15,13 @@ fn split_last(declared: &str) -> Option<(&str, (&str, &str))> {
 }
 
 /// The names and values of a declaration's annotations, last first.
-pub(crate) fn annotations(declared: &str) -> impl Iterator<Item = (String, String)> {
+pub(super) fn annotations(declared: &str) -> impl Iterator<Item = (String, String)> {
     let all = std::iter::successors(split_last(declared), |(before, _)| split_last(before));
     all.map(|(_, (name, value))| (unescaped(name), unescaped(value)))
 }
 
 /// A declaration without its annotations.
-pub(crate) fn unannotated(mut declared: &str) -> &str {
+pub(super) fn unannotated(mut declared: &str) -> &str {
     while let Some((before, _)) = split_last(declared) {
         declared = before;
     }
@@ -29,7 +29,7 @@ pub(crate) fn unannotated(mut declared: &str) -> &str {
 }
 
 /// Appends annotations to a declaration that has none.
-pub(crate) fn annotated(mut declared: String, annotations: &Annotations) -> String {
+pub(super) fn annotated(mut declared: String, annotations: &Annotations) -> String {
     for (name, value) in annotations {
         declared += &format!("\0{}={}\0", escaped(name), escaped(value));
     }

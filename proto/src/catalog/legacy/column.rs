@@ -1,12 +1,12 @@
 //! A column and its declaration.
 
-use super::{
-    annotations::{Annotations, annotated, annotations, unannotated},
-    when,
-};
+use minicbor::{Decode, Encode};
+
+use super::annotations::{Annotations, annotated, annotations, unannotated};
 use crate::{
-    catalog::{ColumnDef, DeclaredType, Generated, schema::Column},
-    row::collation::Collation,
+    catalog::{Column, DeclaredType, Generated, schema::ColumnType, type_text::when},
+    format::definition::Definition,
+    row::{collation::Collation, value::Value},
 };
 
 const AUTO_INCREMENT: &str = " auto_increment";
@@ -24,19 +24,47 @@ const STRENGTH: &str = "strength";
 const STRENGTHS: [(Collation, &str); 2] = [(Collation::AsCi, "2"), (Collation::AsCs, "3")];
 const VIRTUAL: &str = "virtual";
 
-/// The parts of a declaration that [`ColumnDef`] has no field for. Only other programs and releases write any.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// The parts of a declaration that [`Column`] has no field for. Only other programs and releases write any.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct ColumnRemainder {
     /// The text of the type, if this release would write it differently.
+    #[n(0)]
     spelling: Option<Box<str>>,
+    #[n(1)]
     pub(super) annotations: Annotations,
 }
 
-impl ColumnDef {
-    /// Decodes a column.
-    pub fn from_stored(column: &Column) -> ColumnDef {
-        let Column { name, column_type, collation, nullable, default, initial, since, declared, comment } =
-            column;
+/// A column. Its collation lacks the strength, which is an annotation.
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub struct OldColumn {
+    #[n(0)]
+    pub(super) name: String,
+    #[n(1)]
+    pub(super) column_type: ColumnType,
+    #[n(2)]
+    pub(super) collation: Collation,
+    #[n(3)]
+    pub(super) nullable: bool,
+    #[cbor(n(4), decode_with = "crate::format::strict")]
+    pub(super) default: Option<Value>,
+    #[cbor(n(5), decode_with = "crate::format::strict")]
+    pub(super) initial: Option<Value>,
+    #[n(6)]
+    pub(super) since: u32,
+    #[n(7)]
+    pub(super) declared: String,
+    #[n(8)]
+    pub(super) comment: String,
+}
+
+crate::v3_structs! { OldColumn { name, column_type, collation, nullable, default, initial, since, declared, comment }; }
+
+impl Definition for Column {
+    type Old = OldColumn;
+
+    fn from_old(column: OldColumn) -> Column {
+        let OldColumn { name, column_type, collation, nullable, default, initial, since, declared, comment } =
+            &column;
         let mut text = unannotated(declared);
         let mut ends_with = |flag: &str| text.strip_suffix(flag).map(|before| text = before).is_some();
         let [update_now, default_now, auto_increment] =
@@ -50,7 +78,7 @@ impl ColumnDef {
             let known = STRENGTHS.iter().find(|(_, own)| *own == text);
             known.map(|(stronger, _)| *stronger).filter(|_| *collation == Collation::ContractingAiCi)
         });
-        ColumnDef {
+        Column {
             name: name.clone(),
             column_type: *column_type,
             collation: stronger.unwrap_or(*collation),
@@ -76,14 +104,15 @@ impl ColumnDef {
         }
     }
 
-    /// Encodes it as a column that is in no index.
-    pub fn to_stored(&self) -> Column {
-        self.to_stored_with(self.remainder.annotations.clone())
+    fn to_old(&self) -> OldColumn {
+        self.to_old_with(self.remainder.annotations.clone())
     }
+}
 
+impl Column {
     /// Encodes it with these further annotations.
-    pub(super) fn to_stored_with(&self, mut all: Annotations) -> Column {
-        let ColumnDef {
+    pub(super) fn to_old_with(&self, mut all: Annotations) -> OldColumn {
+        let Column {
             name,
             column_type,
             declared_type,
@@ -123,7 +152,7 @@ impl ColumnDef {
             when(*default_now, DEFAULT_NOW),
             when(*update_now, UPDATE_NOW),
         ]);
-        Column {
+        OldColumn {
             name: name.clone(),
             column_type: *column_type,
             collation: if strength.is_some() { Collation::ContractingAiCi } else { *collation },
@@ -142,11 +171,4 @@ pub(super) fn take<T>(all: &mut Annotations, name: &str, read: impl FnOnce(&str)
     let value = read(all.get(name)?)?;
     all.remove(name);
     Some(value)
-}
-
-impl Column {
-    /// The same column of text, that compares so.
-    pub fn with_collation(self, collation: Collation) -> Column {
-        ColumnDef { collation, ..ColumnDef::from_stored(&self) }.to_stored()
-    }
 }

@@ -1,37 +1,40 @@
 //! An index, whose options are annotations of its columns.
 
-use super::{annotations::Annotations, when};
+use minicbor::{Decode, Encode};
+
+use super::{annotations::Annotations, table::OldTable};
 use crate::{
     catalog::{
-        ColumnDef, IndexDef, IndexMethod, IndexRole, PRIMARY, PartOptions,
-        schema::{Index, Table},
+        Column, Index, IndexMethod, IndexRole, PRIMARY, PartOptions,
+        index::{KEY_PREFIXES, REPLACEMENT_SUFFIX},
+        schema::IndexState,
+        type_text::when,
     },
+    format::definition::Definition,
+    ids::{IndexId, TableId},
     search::Method,
 };
 
 const INVISIBLE: &str = " INVISIBLE";
-const KEY_PREFIXES: &str = "PRIMARY prefixes";
-/// No statement can name such an index.
-const REPLACEMENT_SUFFIX: &str = "\0replacement";
 
 /// The annotation of each column of an index, if this release would write them differently.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct IndexRemainder(Option<Vec<Option<String>>>);
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct IndexRemainder(#[n(0)] Option<Vec<Option<String>>>);
 
 /// The name of the annotation that holds the options of this index.
-pub(crate) fn annotation_name(index: &str) -> String {
+pub(super) fn annotation_name(index: &str) -> String {
     format!("key {index}")
 }
 
 /// The options, the method and the comment in such an annotation.
-pub(crate) fn decode_part(text: &str) -> Option<(PartOptions, &str, &str)> {
+fn decode_part(text: &str) -> Option<(PartOptions, &str, &str)> {
     let mut fields = text.splitn(4, ',');
     let options = PartOptions { prefix: fields.next()?.parse().ok(), descending: fields.next()? == "desc" };
     Some((options, fields.next()?, fields.next()?))
 }
 
 /// The reverse of [`decode_part`]. A column without options has no annotation.
-pub(crate) fn encode_part(options: PartOptions, method: &str, comment: &str) -> Option<String> {
+fn encode_part(options: PartOptions, method: &str, comment: &str) -> Option<String> {
     let prefix = options.prefix.map(|length| length.to_string()).unwrap_or_default();
     (options != PartOptions::default() || !method.is_empty() || !comment.is_empty())
         .then(|| format!("{prefix},{},{method},{comment}", when(options.descending, "desc")))
@@ -41,28 +44,44 @@ fn key_columns<'i>(index: &'i Index, primary_key: &'i [u16]) -> impl Iterator<It
     if index.columns.is_empty() { primary_key } else { &index.columns }.iter().map(|&at| usize::from(at))
 }
 
-impl IndexDef {
-    /// The index that keeps the prefixes of a primary key unique. `key` has the columns and options that SQL has declared.
-    pub fn key_prefixes(key: IndexDef) -> IndexDef {
-        IndexDef {
-            index: Index::unique(KEY_PREFIXES, key.index.columns),
-            role: IndexRole::KeyPrefixes,
-            ..key
-        }
+/// An index without its options.
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub struct OldIndex {
+    #[n(0)]
+    pub(super) id: IndexId,
+    #[n(1)]
+    pub(super) name: String,
+    #[n(2)]
+    pub(super) columns: Vec<u16>,
+    #[n(3)]
+    pub(super) state: IndexState,
+    #[n(4)]
+    pub(super) entries: Option<TableId>,
+}
+
+crate::v3_structs! { OldIndex { id, name, columns, state, entries }; }
+
+impl Definition for Index {
+    type Old = OldIndex;
+
+    fn from_old(OldIndex { id, name, columns, state, entries }: OldIndex) -> Index {
+        Index { id, state, entries, ..Index::new(name, columns) }
     }
 
-    /// An index that is to replace this one.
-    pub fn replacing(&self, method: Method) -> IndexDef {
-        IndexDef {
-            index: Index::new(format!("{}{REPLACEMENT_SUFFIX}", self.id.0), self.columns.clone()),
-            method: IndexMethod::Search(method),
-            role: IndexRole::Replacement,
-            ..self.clone()
-        }
+    fn to_old(&self) -> OldIndex {
+        let Index { id, state, entries, .. } = *self;
+        OldIndex { id, name: self.name.clone(), columns: self.columns.clone(), state, entries }
     }
 
+    fn feature_of_version_25(&self) -> Option<&'static str> {
+        (*self != Index::from_old(self.to_old()))
+            .then_some("an index with options outside its table's definition")
+    }
+}
+
+impl Index {
     /// The options that these annotations of an index's columns hold. The first column has those of the whole index.
-    fn with_options(index: Index, annotations: &[Option<String>]) -> IndexDef {
+    fn with_options(index: Index, annotations: &[Option<String>]) -> Index {
         let parts = annotations.iter().map(|text| text.as_deref().and_then(decode_part).unwrap_or_default());
         let (_, method, comment) = parts.clone().next().unwrap_or_default();
         let plain = method.strip_suffix(INVISIBLE).unwrap_or(method);
@@ -74,16 +93,16 @@ impl IndexDef {
             !index.columns.is_empty() || !matches!(method, IndexMethod::Global | IndexMethod::Search(_))
         };
         let known = named.or_else(|| Method::parse(plain).map(IndexMethod::Search)).filter(is_possible);
-        IndexDef {
+        Index {
             method: known.unwrap_or_else(|| IndexMethod::Unknown(plain.to_owned())),
             parts: parts.map(|(options, ..)| options).collect(),
             is_invisible: plain != method,
             comment: comment.to_owned(),
-            ..index.into()
+            ..index
         }
     }
 
-    /// The reverse of [`IndexDef::with_options`], for this many columns.
+    /// The reverse of [`Index::with_options`], for this many columns.
     fn annotations(&self, count: usize) -> Vec<Option<String>> {
         let mut method = match &self.method {
             IndexMethod::Search(method) => method.to_string(),
@@ -94,14 +113,15 @@ impl IndexDef {
     }
 
     /// Decodes the indexes of a table, and takes their annotations out of its columns.
-    pub(super) fn from_stored(table: &Table, columns: &mut [ColumnDef]) -> Vec<IndexDef> {
-        let decode = |index: &Index| {
+    pub(super) fn all_of(table: &OldTable, columns: &mut [Column]) -> Vec<Index> {
+        let decode = |index: &OldIndex| {
+            let index = &Index::from_old(index.clone());
             let read = |name: &str| -> Vec<Option<String>> {
                 let (name, positions) = (annotation_name(name), key_columns(index, &table.primary_key));
                 positions.map(|at| columns.get(at)?.remainder.annotations.get(&name).cloned()).collect()
             };
             let stored = read(&index.name);
-            let mut new = IndexDef::with_options(index.clone(), &stored);
+            let mut new = Index::with_options(index.clone(), &stored);
             if index.name.ends_with(REPLACEMENT_SUFFIX) {
                 new.role = IndexRole::Replacement;
             } else if index.name == KEY_PREFIXES && new.has_prefix() && read(PRIMARY) == stored {
@@ -110,7 +130,7 @@ impl IndexDef {
             new.remainder.0 = (new.annotations(stored.len()) != stored).then_some(stored);
             new
         };
-        let indexes: Vec<IndexDef> = table.indexes.iter().map(decode).collect();
+        let indexes: Vec<Index> = table.indexes.iter().map(decode).collect();
         for (name, at) in indexes.iter().flat_map(|index| index.places(&table.primary_key)) {
             columns.get_mut(at).and_then(|column| column.remainder.annotations.remove(&name));
         }
@@ -125,10 +145,10 @@ impl IndexDef {
     }
 
     /// Encodes it, and puts its options among the annotations of a table's columns.
-    pub(super) fn to_stored(&self, primary_key: &[u16], columns: &mut [Annotations]) -> Index {
+    pub(super) fn to_old_in(&self, primary_key: &[u16], columns: &mut [Annotations]) -> OldIndex {
         let own = self.annotations(key_columns(self, primary_key).count());
         let means_the_same = |stored: &&Vec<Option<String>>| {
-            IndexDef::with_options(self.index.clone(), stored).annotations(stored.len()) == own
+            Index::with_options(self.clone(), stored).annotations(stored.len()) == own
         };
         let values = self.remainder.0.as_ref().filter(means_the_same).unwrap_or(&own);
         for ((name, at), value) in self.places(primary_key).into_iter().zip(values.iter().cycle()) {
@@ -138,6 +158,6 @@ impl IndexDef {
                 (None, _) => {}
             }
         }
-        self.index.clone()
+        self.to_old()
     }
 }

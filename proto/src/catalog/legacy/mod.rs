@@ -1,32 +1,25 @@
-//! The codec between the typed definitions and [`Table`](crate::catalog::schema::Table), their stored form, which keeps many facts in strings.
-//! No other module knows these encodings:
+//! The stored form of definitions up to cluster version 24, which keeps many facts in strings. No other module knows these encodings:
 //!
 //! ```text
-//! Table::name        tells the purpose
 //! Table::comment     {"\0collate=\0" name " " length "\0" value} ["\0twofold=DISK\0"] comment ["\0collate=" name]
 //! Column::declared   type [" auto_increment"] [" default now"] [" on update now"] {"\0" name "=" value "\0"}
 //! Index::name        tells the role
+//! an event           is a procedure whose name ends with a space, and whose data access is its schedule
 //! ```
 //!
 //! The entries at the start of a comment are its *sections*, and the pairs at the end of a declaration are its *annotations*. Each
 //! column of an index has an annotation with the options of that index.
 //!
 //! Decoding cannot fail. What has no field goes to the definition's *remainder*, so that encoding gives the same bytes again.
+//!
+//! Backups and retained redo need the decoder for good. The encoder is needed only while version 24 runs.
 
-pub(crate) mod annotations;
+mod annotations;
 mod column;
-mod comment;
-pub(crate) mod index;
-mod names;
-pub(crate) mod table;
+mod event;
+mod index;
+mod table;
 #[cfg(test)]
 mod tests;
-mod types;
 
-pub use self::{
-    column::ColumnRemainder, comment::TableComment, index::IndexRemainder, table::TableRemainder,
-};
-
-fn when(condition: bool, text: &str) -> &str {
-    if condition { text } else { "" }
-}
+pub use self::{column::ColumnRemainder, index::IndexRemainder, table::TableRemainder};

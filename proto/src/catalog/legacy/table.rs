@@ -2,12 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{TableComment, annotations::Annotations, column::take, when};
+use minicbor::{Decode, Encode};
+
+use super::{
+    annotations::Annotations,
+    column::{OldColumn, take},
+    index::{OldIndex, annotation_name},
+};
 use crate::{
     catalog::{
-        ColumnDef, Coverage, DefaultCollation, IndexDef, Purge, Purpose, TableDef, disk_table::Storage,
-        schema::Table,
+        Column, Coverage, DefaultCollation, Index, Purge, Table, TableComment, disk_table::Storage,
+        type_text::when,
     },
+    format::definition::Definition,
+    ids::TableId,
     row::dropped_columns::DroppedColumn,
     search::{Method, centroids::Centroids},
 };
@@ -39,9 +47,10 @@ fn centroids_section(generation: u32) -> String {
     format!("centroids{generation}")
 }
 
-/// The sections that [`TableDef`] has no field for, and the centroids that are invalid or have no index.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// The sections that [`Table`] has no field for, and the centroids that are invalid or have no index.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 pub struct TableRemainder {
+    #[n(0)]
     sections: Annotations,
 }
 
@@ -54,34 +63,56 @@ fn split_section(comment: &str) -> Option<((&str, &str), &str)> {
 }
 
 /// The table's storage, and the part of a stored comment that follows its mark and the sections.
-pub(crate) fn split_storage(mut comment: &str) -> (Storage, &str) {
+fn split_storage(mut comment: &str) -> (Storage, &str) {
     while let Some((_, rest)) = split_section(comment) {
         comment = rest;
     }
     comment.strip_prefix(ON_DISK).map_or((Storage::Memory, comment), |rest| (Storage::Disk, rest))
 }
 
-impl TableDef {
-    /// Decodes a table, which need not be valid.
-    pub fn from_stored(table: &Table) -> TableDef {
+/// A table.
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub struct OldTable {
+    #[n(0)]
+    pub(super) id: TableId,
+    #[n(1)]
+    pub(super) name: String,
+    #[n(2)]
+    pub(super) version: u32,
+    #[n(3)]
+    pub(super) columns: Vec<OldColumn>,
+    #[n(4)]
+    pub(super) primary_key: Vec<u16>,
+    #[n(5)]
+    pub(super) distribution_key: Vec<u16>,
+    #[n(6)]
+    pub(super) copies: Option<TableId>,
+    #[n(7)]
+    pub(super) indexes: Vec<OldIndex>,
+    #[n(8)]
+    pub(super) comment: String,
+}
+
+crate::v3_structs! { OldTable { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment }; }
+
+impl Definition for Table {
+    type Old = OldTable;
+
+    fn from_old(table: OldTable) -> Table {
         let all = std::iter::successors(split_section(&table.comment), |(_, rest)| split_section(rest));
         let mut sections: Annotations = all.map(|((name, value), _)| (name.into(), value.into())).collect();
         let (storage, rest) = split_storage(&table.comment);
         let (comment, collation) = rest.rsplit_once(DEFAULT_COLLATION).unzip();
-        let mut columns: Vec<ColumnDef> = table.columns.iter().map(ColumnDef::from_stored).collect();
-        let indexes = IndexDef::from_stored(table, &mut columns);
-        TableDef {
+        let mut columns: Vec<Column> = table.columns.iter().cloned().map(Column::from_old).collect();
+        let indexes = Index::all_of(&table, &mut columns);
+        Table {
             id: table.id,
-            name: table.name.clone(),
-            purpose: Purpose::of(&table.name),
             version: table.version,
             dropped_columns: sections.remove(DROPPED_COLUMNS).map(decode_dropped).unwrap_or_default(),
-            primary_key: table.primary_key.clone(),
             distribution_key: table.distribution_key.clone(),
             centroids: take_centroids(&mut sections, &columns, &indexes),
             copies: table.copies,
             storage,
-            durability: table.durability,
             comment: TableComment::new(comment.unwrap_or(rest)),
             default_collation: collation.map(|name| match name {
                 BINARY => DefaultCollation::Binary,
@@ -101,43 +132,54 @@ impl TableDef {
             }),
             pending_index: sections.remove(PENDING_INDEX),
             remainder: TableRemainder { sections },
-            columns,
             indexes,
+            ..Table::new(&*table.name, columns, table.primary_key.clone())
         }
     }
 
-    /// Encodes it. Equal definitions have equal bytes.
-    pub fn to_stored(&self) -> Table {
+    fn to_old(&self) -> OldTable {
         let mut annotations: Vec<Annotations> =
             self.columns.iter().map(|column| column.remainder.annotations.clone()).collect();
-        let indexes = self.indexes.iter().map(|index| index.to_stored(&self.primary_key, &mut annotations));
-        Table {
+        let indexes = self.indexes.iter().map(|index| index.to_old_in(&self.primary_key, &mut annotations));
+        OldTable {
             id: self.id,
             name: self.name.clone(),
             version: self.version,
             indexes: indexes.collect(),
-            columns: self.columns.iter().zip(annotations).map(|(it, all)| it.to_stored_with(all)).collect(),
+            columns: self.columns.iter().zip(annotations).map(|(it, all)| it.to_old_with(all)).collect(),
             primary_key: self.primary_key.clone(),
             distribution_key: self.distribution_key.clone(),
             copies: self.copies,
             comment: self.stored_comment(),
-            durability: self.durability,
         }
     }
 
+    fn feature_of_version_25(&self) -> Option<&'static str> {
+        self.new_feature()
+    }
+}
+
+impl Table {
+    /// The definition that other nodes decode after it has been stored at cluster version 24.
+    #[must_use]
+    pub fn as_stored_at_version_24(&self) -> Table {
+        Table::from_old(self.to_old())
+    }
+
+    /// Appends an index. Older releases put its options into the columns beforehand.
+    pub fn push_index(&mut self, index: Index) {
+        let name = annotation_name(&index.name);
+        if !self.columns.iter().any(|column| column.remainder.annotations.contains_key(&name)) {
+            return self.indexes.push(index);
+        }
+        let mut old = self.to_old();
+        old.indexes.push(index.to_old());
+        let Table { columns, indexes, .. } = Table::from_old(old);
+        (self.columns, self.indexes) = (columns, indexes);
+    }
+
     fn stored_comment(&self) -> String {
-        // The pattern is complete, so that a new field cannot be forgotten.
-        let TableDef {
-            id: _,
-            name: _,
-            purpose: _,
-            version: _,
-            columns: _,
-            primary_key: _,
-            distribution_key: _,
-            indexes: _,
-            copies: _,
-            durability: _,
+        let Table {
             dropped_columns,
             centroids,
             storage,
@@ -149,6 +191,7 @@ impl TableDef {
             purge,
             pending_index,
             remainder,
+            ..
         } = self;
         let coverage = coverage.as_ref().map(|coverage| match coverage {
             Coverage::All => COVERS_ALL.to_owned(),
@@ -192,41 +235,16 @@ impl TableDef {
 
     /// Whether the stored form of this column has any declaration.
     pub(crate) fn is_declared(&self, column: u16) -> bool {
-        !self.to_stored().columns[usize::from(column)].declared.is_empty()
-    }
-}
-
-// Applications define and inspect tables in the stored form.
-impl Table {
-    /// Whether its cold rows are kept on disk.
-    pub fn is_on_disk(&self) -> bool {
-        self.storage() == Storage::Disk
-    }
-
-    /// Where its rows are kept.
-    pub fn storage(&self) -> Storage {
-        split_storage(&self.comment).0
-    }
-
-    /// The same table as a disk table.
-    #[must_use]
-    pub fn on_disk(self) -> Table {
-        self.with_storage(Storage::Disk)
-    }
-
-    /// The same table with this storage. [`Table::comment`] records it, so assign that field first.
-    #[must_use]
-    pub fn with_storage(self, storage: Storage) -> Table {
-        Table { comment: TableDef { storage, ..TableDef::from_stored(&self) }.stored_comment(), ..self }
+        !self.to_old().columns[usize::from(column)].declared.is_empty()
     }
 }
 
 fn take_centroids(
     sections: &mut Annotations,
-    columns: &[ColumnDef],
-    indexes: &[IndexDef],
+    columns: &[Column],
+    indexes: &[Index],
 ) -> BTreeMap<u32, Arc<Centroids>> {
-    let decode = |index: &IndexDef| {
+    let decode = |index: &Index| {
         let Method::Vector { metric, generation } = index.search_method()? else { return None };
         let dimensions = columns.get(usize::from(*index.columns.first()?))?.vector_dimensions()?;
         let read = |text: &str| Centroids::parse(text, dimensions, metric);
@@ -246,7 +264,7 @@ fn decode_dropped(text: String) -> Vec<DroppedColumn> {
             until: fields.next()?.ok()?.into(),
         })
     };
-    // `TableDef::check` refuses this one.
+    // `Table::check` refuses this one.
     let invalid = DroppedColumn { ordinal: 0, width: None, since: 0, until: 0 };
     text.split(' ').map(|text| decode(text).unwrap_or(invalid)).collect()
 }

@@ -97,7 +97,7 @@ async fn swap(engine: &Engine, first: u8, second: u8) -> Result<(), Stop> {
 }
 
 async fn change(engine: &Engine, change: CatalogChange) -> Result<(), Stop> {
-    match engine.cluster().submit(Request::Change(change)).await {
+    match engine.cluster().submit(Request::Change(change.into())).await {
         Answer::Failed(failure) => Err(failure.into()),
         _ => Ok(()),
     }

@@ -52,7 +52,7 @@ impl Target {
         let missing =
             |_| Invalid(format!("`{name}` does not exist here; create it after SET twofold_replica = ON"));
         let schema = tables.table(&name.catalog()).map_err(missing)?;
-        let (table, children) = (Table::new(schema.def()), &schema.constraints().from_children);
+        let (table, children) = (Table::new(schema.table()), &schema.constraints().from_children);
         let cascading = children.iter().filter(|relation| relation.key.on_update.writes());
         let stored: BTreeSet<u16> = cascading
             .filter_map(|relation| relation.parent.as_ref())

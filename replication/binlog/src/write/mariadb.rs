@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use twofold_expr::{declared::Declared, types::SqlType};
 use twofold_proto::{
-    catalog::{TableDef, constraint::CheckState},
+    catalog::{Table, constraint::CheckState},
     row::collation::Repertoire,
 };
 use twofold_sql_accounts::name::quoted;
@@ -118,7 +118,7 @@ fn with_storable_default(line: &str, table: Repertoire) -> String {
 }
 
 /// Whether MariaDB refuses to store or index a column with this expression, because an `sql_mode` could change its value.
-fn depends_on_mode(expression: &str, table: &TableDef) -> bool {
+fn depends_on_mode(expression: &str, table: &Table) -> bool {
     let all = Vec::from_iter(pieces(expression));
     let has_subtraction = find(expression, " - ").is_some();
     table.columns.iter().any(|column| {
@@ -133,7 +133,7 @@ fn depends_on_mode(expression: &str, table: &TableDef) -> bool {
 }
 
 /// The definition of a column of `table`, whose default character set has this repertoire.
-fn column(column: &ColumnText<'_>, table: &TableDef, repertoire: Repertoire) -> String {
+fn column(column: &ColumnText<'_>, table: &Table, repertoire: Repertoire) -> String {
     let ColumnText { position, def, text, .. } = column;
     let line = replace(&with_equivalents(text), " geomcollection", " geometrycollection");
     let mut line = with_storable_default(&line, repertoire);
@@ -165,7 +165,7 @@ fn column(column: &ColumnText<'_>, table: &TableDef, repertoire: Repertoire) -> 
 
 /// Rewrites the parts of a table, whose default character set has this repertoire. It omits keys on expressions, and the constraints
 /// that MariaDB cannot evaluate or must not enforce.
-pub(super) fn adapt_table(table: &TableDef, parts: &mut TableText<'_>, repertoire: Repertoire) {
+pub(super) fn adapt_table(table: &Table, parts: &mut TableText<'_>, repertoire: Repertoire) {
     for part in &mut parts.columns {
         part.text = column(part, table, repertoire);
     }

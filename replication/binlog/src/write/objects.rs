@@ -111,10 +111,10 @@ impl Objects {
             Statement::new(&name.database, format!("DROP {kind} IF EXISTS {}", qualified(&name)))
         };
         let programs = self.programs_missing_in(new, recreated).map(|program| {
-            let event = event::Event::from_stored(program);
-            let (kind, name) =
-                event.map_or((program.kind.keyword(), &*program.name), |event| ("EVENT", event.name));
-            drop(kind, TableName { database: program.database.clone(), table: name.to_owned() })
+            drop(
+                program.kind.keyword(),
+                TableName { database: program.database.clone(), table: program.name.clone() },
+            )
         });
         let views = self.shown_views().filter(|(_, old)| new.views.iter().all(|view| view.name != old.name));
         let dropped = programs.chain(views.map(|(name, _)| drop("VIEW", name))).collect();

@@ -1,6 +1,6 @@
 //! Keeps the partitions of replicas equal to those of this cluster, as far as MySQL allows them.
 
-use twofold_proto::catalog::TableDef;
+use twofold_proto::catalog::Table;
 use twofold_sql_bind::portable_partitions::PortablePartitions;
 
 /// The partitions that replicas have for a table.
@@ -15,7 +15,7 @@ pub(super) struct Replicated {
 
 impl Replicated {
     /// `None` if replicas have none.
-    pub fn of(table: &TableDef, has_foreign_keys: bool) -> Option<Replicated> {
+    pub fn of(table: &Table, has_foreign_keys: bool) -> Option<Replicated> {
         let declared =
             PortablePartitions::new(table, table.partitioning.as_deref().filter(|_| !has_foreign_keys)?)?;
         let is_certain = table.coverage.is_some();
@@ -32,7 +32,7 @@ impl Replicated {
 }
 
 /// Whether replicas have partitions for a table.
-pub fn is_partitioned(table: &TableDef, has_foreign_keys: bool) -> bool {
+pub fn is_partitioned(table: &Table, has_foreign_keys: bool) -> bool {
     Replicated::of(table, has_foreign_keys).is_some()
 }
 

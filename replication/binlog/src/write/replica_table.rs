@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_expr::{collation, types::SqlType, value::Datum};
 use twofold_proto::{
-    catalog::{CatalogTable, ColumnDef, DeclaredType, DefaultCollation, constraint::Constraints},
+    catalog::{CatalogTable, Column, DeclaredType, DefaultCollation, constraint::Constraints},
     row::{collation::Repertoire, value::Value},
     search::Method,
 };
@@ -227,7 +227,7 @@ fn portable(ColumnText { def, text, .. }: &ColumnText<'_>) -> String {
 }
 
 /// The line of a new column with the value that existing rows have got as its default, if a replica would give them another.
-fn with_initial_value(column: &ColumnDef, line: &str) -> Option<String> {
+fn with_initial_value(column: &Column, line: &str) -> Option<String> {
     let (initial, sql_type) = (column.initial.as_ref()?, SqlType::of(column));
     let text = Datum::from_column(initial.borrowed(), column.column_type, sql_type).text();
     match sql_type {

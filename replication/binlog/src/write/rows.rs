@@ -4,7 +4,7 @@ use twofold_expr::{
     charset::Charset, expression::json::normal_column, temporal, types::SqlType, value::Datum,
 };
 use twofold_proto::{
-    catalog::{TableDef, way_back::is_mysql_timestamp},
+    catalog::{self, way_back::is_mysql_timestamp},
     row::value::ValueRef,
 };
 
@@ -57,7 +57,7 @@ pub struct TableEncoder {
 }
 
 /// Whether an unpartitioned table has what MySQL takes for a generated invisible primary key, whoever has declared it.
-pub(super) fn has_generated_key(stored: &TableDef) -> bool {
+pub(super) fn has_generated_key(stored: &catalog::Table) -> bool {
     stored.shown_columns().next().is_some_and(|(at, first)| {
         first.name.eq_ignore_ascii_case("my_row_id")
             && SqlType::of(first) == SqlType::UNSIGNED
@@ -230,19 +230,19 @@ fn put_field(kind: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 
 impl TableEncoder {
     /// The encoder for a stored table that replicas have without partitions.
-    pub fn new(stored: &TableDef) -> TableEncoder {
+    pub fn new(stored: &catalog::Table) -> TableEncoder {
         let flags = if has_generated_key(stored) { HAS_GENERATED_KEY } else { 0 };
         TableEncoder::describing(stored, Table::new(stored), flags)
     }
 
     /// Likewise with partitions. MySQL takes no key of such a table for a generated one.
-    pub fn partitioned(stored: &TableDef) -> TableEncoder {
+    pub fn partitioned(stored: &catalog::Table) -> TableEncoder {
         TableEncoder::describing(stored, Table::new(stored), 0)
     }
 
     /// The encoder for MariaDB, whose JSON is LONGTEXT; `None` if the ordinary one will do. `has_normal_json` is whether SQL shows
     /// documents in their normal form.
-    pub fn for_mariadb(stored: &TableDef, has_normal_json: bool) -> Option<TableEncoder> {
+    pub fn for_mariadb(stored: &catalog::Table, has_normal_json: bool) -> Option<TableEncoder> {
         let (mut table, mut documents) = (Table::new(stored), Vec::new());
         for column in table.columns.iter_mut().filter(|column| column.sql_type == SqlType::Json) {
             column.sql_type = SqlType::Text(u32::MAX);
@@ -260,7 +260,7 @@ impl TableEncoder {
 
     /// The same for an old MySQL server; `None` unless the table has generated columns and no key. That server would compute those
     /// again in an old image, and then miss a row whose values came from a session with other settings.
-    pub fn for_mysql(&self, stored: &TableDef) -> Option<TableEncoder> {
+    pub fn for_mysql(&self, stored: &catalog::Table) -> Option<TableEncoder> {
         let is_generated = |at: &u16| stored.columns[usize::from(*at)].generated.is_some();
         let omitted: Vec<u16> =
             self.table.columns.iter().map(|column| column.stored).filter(is_generated).collect();
@@ -289,7 +289,7 @@ impl TableEncoder {
         }
     }
 
-    fn describing(stored: &TableDef, table: Table, flags: u64) -> TableEncoder {
+    fn describing(stored: &catalog::Table, table: Table, flags: u64) -> TableEncoder {
         let (mut map, mut metadata) = (Vec::new(), Vec::new());
         map.little(stored.id.0.into(), TABLE_ID_BYTES);
         map.little(HAS_EXACT_BIT_LENGTHS | flags, 2);

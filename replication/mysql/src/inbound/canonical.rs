@@ -14,7 +14,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     value::Datum,
 };
-use twofold_proto::catalog::{TableDef, schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
+use twofold_proto::catalog::{schema::Schema, sql_view::SqlView, stored_program::StoredProgram};
 use twofold_sql_accounts::{account::Identity, name::TableName};
 use twofold_sql_bind::{
     Binder, Define, ProgramDefinition, Views, constraint,
@@ -102,8 +102,7 @@ impl Draft {
             _ => text.into(),
         };
         let line = match self.bind(&session, &text)? {
-            Some(Define::CreateTable { table, constraints, .. }) => {
-                let mut table = TableDef::from_stored(&table);
+            Some(Define::CreateTable { mut table, constraints, .. }) => {
                 settle_default(&mut table, collation::DEFAULT);
                 let constraints = constraint::Scope { session: &session, tables: &[] }
                     .declare_for(&mut table, &constraints)?;
@@ -113,7 +112,7 @@ impl Draft {
                     .iter()
                     .filter(|key| key.on_delete.writes() || key.on_update.writes());
                 let schema =
-                    Schema::of(&table).map_err(|invalid| SqlError::new(codes::NOT_SUPPORTED, invalid.0))?;
+                    Schema::new(*table).map_err(|invalid| SqlError::new(codes::NOT_SUPPORTED, invalid.0))?;
                 self.tables.insert(schema.name.clone(), Arc::new(schema));
                 return Ok(Canonical {
                     lines,

@@ -117,9 +117,9 @@ async fn copy_rows(
     let copied = |table: &&SourceTable| {
         let name = &staged[&table.name];
         let schema = console.handle().tables().newest().table(&name.catalog())?.clone();
-        let mut original = Table::new(schema.def());
+        let mut original = Table::new(schema.table());
         original.name = table.name.clone();
-        Ok(Copied { table: Table::new(schema.def()), original, schema, rows: Cell::new(0) })
+        Ok(Copied { table: Table::new(schema.table()), original, schema, rows: Cell::new(0) })
     };
     let all = tables.iter().map(copied).collect::<Result<Vec<_>>>()?;
     let mut ranges = VecDeque::new();

@@ -4,7 +4,7 @@ use twofold_binlog::write::mariadb_text;
 use twofold_expr::collation;
 use twofold_proto::{
     catalog::{
-        ColumnDef, DeclaredType, IndexMethod, TableDef,
+        Column, DeclaredType, IndexMethod, Table,
         constraint::{Constraints, ReferentialAction},
         way_back::ZERO_TIMESTAMP,
     },
@@ -62,15 +62,15 @@ fn may_be_renamed(collation: Collation) -> bool {
 }
 
 /// MariaDB gives the zero date as a default to a NOT NULL column with ON UPDATE.
-fn has_added_default(column: &ColumnDef) -> bool {
+fn has_added_default(column: &Column) -> bool {
     let default = column.default.as_ref().and_then(|default| default.borrowed().as_integer());
     column.update_now && !column.nullable && default == Some(ZERO_TIMESTAMP.into())
 }
 
 impl Line {
     /// The lines of a table, without what only Twofold has, and without names and actions that servers print differently.
-    pub fn of_table(table: &TableDef, constraints: &Constraints) -> Vec<Line> {
-        let (mut table, mut constraints) = (TableDef { expiry: None, ..table.clone() }, constraints.clone());
+    pub fn of_table(table: &Table, constraints: &Constraints) -> Vec<Line> {
+        let (mut table, mut constraints) = (Table { expiry: None, ..table.clone() }, constraints.clone());
         for column in &mut table.columns {
             if let Some(Value::Float(default)) = &mut column.default
                 && *default == 0.0
@@ -113,7 +113,7 @@ impl Line {
         Line { text, part, rewriting, without_added_default: None }
     }
 
-    fn of_columns(table: &TableDef, parts: &TableText<'_>) -> Vec<Line> {
+    fn of_columns(table: &Table, parts: &TableText<'_>) -> Vec<Line> {
         let lines = |parts: &TableText<'_>| -> Vec<Line> {
             parts.columns.iter().map(|column| Line::of_column(column, parts.collation)).collect()
         };

@@ -81,9 +81,7 @@ impl Changes {
             |name: &str| name != "memcached" && !databases.iter().any(|moved| moved == split_name(name).0);
         let tables = handle.tables().newest();
         let other = tables.schemas().find(|table| {
-            table.def().purpose == Purpose::User
-                && split_name(&table.name).0 != "mysql"
-                && is_other(&table.name)
+            table.purpose == Purpose::User && split_name(&table.name).0 != "mysql" && is_other(&table.name)
         });
         let obstacle = match other {
             _ if handle.cluster_version() < ClusterVersion::V25 => {

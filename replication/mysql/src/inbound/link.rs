@@ -13,10 +13,7 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    catalog::{
-        mysql_replication::set_targets,
-        schema::{Column, ColumnType, Index, Table},
-    },
+    catalog::{Column, Index, Table, mysql_replication::set_targets, schema::ColumnType},
     error::ErrorCode,
     operation::{Change, OperationKind},
     row::value::Value,

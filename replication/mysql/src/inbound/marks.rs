@@ -8,7 +8,10 @@ use twofold_binlog::{
 };
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
+    },
     operation::{Operation, OperationKind},
     row::value::Value,
 };

@@ -16,7 +16,7 @@ use crate::{Error, Result};
 
 /// This cluster's table.
 pub(super) fn describe(handle: &Handle, name: &TableName) -> Result<Table> {
-    Ok(Table::new(handle.tables().newest().table(&name.catalog())?.def()))
+    Ok(Table::new(handle.tables().newest().table(&name.catalog())?.table()))
 }
 
 /// A condition on a floating-point column.
@@ -105,7 +105,7 @@ impl<'a> Partitioner<'a> {
     pub fn new(schema: &'a Schema, columns: &[&'a Column]) -> Partitioner<'a> {
         let find =
             |stored: &u16| columns.iter().copied().enumerate().find(|(_, column)| column.stored == *stored);
-        Partitioner { schema, key: schema.def().distribution_key.iter().map(find).collect() }
+        Partitioner { schema, key: schema.distribution_key.iter().map(find).collect() }
     }
 
     /// Returns `None` unless the distribution key consists of integers and strings.
@@ -130,14 +130,14 @@ impl<'a> Partitioner<'a> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
-        catalog::{ColumnDef, TableDef, schema::ColumnType},
+        catalog::{self, schema::ColumnType},
         row::key::{distribution_hash, encode_key},
     };
 
     use super::*;
 
     fn predicted(schema: &Schema, row: &[&[u8]]) -> Option<PartitionId> {
-        let table = Table::new(schema.def());
+        let table = Table::new(schema.table());
         let cells: Vec<Cell<'_>> = row.iter().map(|&bytes| Some(bytes.into())).collect();
         Partitioner::new(schema, &table.columns.iter().collect::<Vec<_>>()).partition(&cells)
     }
@@ -152,8 +152,8 @@ mod tests {
         ];
         for (column_type, cell, value) in keys {
             let columns = [("other", ColumnType::F64), ("second", column_type), ("first", ColumnType::I64)];
-            let columns = columns.map(|(name, column_type)| ColumnDef::new(name, column_type));
-            let schema = Schema::of(&TableDef::new("t", columns.into(), vec![2, 1])).unwrap();
+            let columns = columns.map(|(name, column_type)| catalog::Column::new(name, column_type));
+            let schema = Schema::new(catalog::Table::new("t", columns.into(), vec![2, 1])).unwrap();
             let mut key = Vec::new();
             encode_key(&schema, &[ValueRef::Int(42), value], &mut key).unwrap();
             let stored = distribution_hash(&schema, &key).unwrap().partition(PARTITIONS);

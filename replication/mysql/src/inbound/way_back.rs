@@ -13,7 +13,6 @@ use twofold_binlog::{
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::{
-        TableDef,
         mysql_replication::{BinaryLog, LogPoint, LogStatus},
         way_back::{self, Databases, WayBacks},
     },
@@ -84,7 +83,7 @@ async fn set_record(handle: &Handle, user: &str, record: Option<&way_back::WayBa
 
 /// A table that was imported before cluster version 24 lacks the condition by which data nodes check its partitions.
 async fn add_coverage(handle: &Handle, session: &mut (dyn Session + 'static), origin: &Origin) -> Result<()> {
-    for table in host::catalog(handle).await?.tables.iter().map(TableDef::from_stored) {
+    for table in &host::catalog(handle).await?.tables {
         let name = TableName::from_catalog(&table.name);
         if origin.databases.contains(&name.database)
             && table.partitioning.is_some()

@@ -54,7 +54,7 @@ impl Logged {
         way_back: Option<&WayBack>,
         has_normal_json: bool,
     ) -> Result<Logged> {
-        let (table, schema) = (&entry.def, rows::schema(entry.stored.clone())?);
+        let (table, schema) = (&entry.table, rows::schema(entry.table.clone())?);
         let ordinary = if is_partitioned(table, has_foreign_keys) {
             TableEncoder::partitioned(table)
         } else {

@@ -5,9 +5,9 @@ use twofold_binlog::write::{Events, FIRST_OFFSET};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::{
-        disk_table::Storage,
+        Column, Table,
         mysql_replication::{BinaryLog, LOG_DATA_TABLE, LOG_TABLE},
-        schema::{Column, ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::ErrorCode,
     ids::Epoch,
@@ -138,7 +138,7 @@ fn chunk_table() -> Table {
         ["points", "events"]
             .map(|name| Column::new(name, ColumnType::Binary { max_bytes: CHUNK_BYTES as u32 })),
     );
-    Table::new(LOG_DATA_TABLE, columns, vec![0]).with_storage(Storage::Disk)
+    Table::new(LOG_DATA_TABLE, columns, vec![0]).on_disk()
 }
 
 fn number(row: &[Value], column: u16) -> u64 {
@@ -167,7 +167,7 @@ impl Store {
         });
         let schema = |name| {
             Ok::<_, Error>(rows::schema(
-                tables.definitions().table(name).ok_or_else(disabled)?.stored.clone(),
+                tables.definitions().table(name).ok_or_else(disabled)?.table.clone(),
             )?)
         };
         let log = tables.binary_log().ok_or_else(disabled)?;

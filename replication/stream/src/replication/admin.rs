@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use twofold_proto::{
     catalog::{
+        Table,
         replication::{ActiveTable, SITES_MAX, STANDBY_OWNER},
-        schema::Table,
         sql_profile::SqlSettings,
     },
     error::{Error, ErrorCode},

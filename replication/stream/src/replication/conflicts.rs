@@ -2,8 +2,9 @@
 
 use twofold_proto::{
     catalog::{
+        Column, Index, Table,
         replication::Stamp,
-        schema::{Column, ColumnType, Index, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::Error,
     operation::Operation,

@@ -3,8 +3,9 @@
 
 use twofold_proto::{
     catalog::{
+        Column, Table,
         replication::COUNTERS_TABLE,
-        schema::{Column, ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::{Error, ErrorCode},
     ids::Epoch,
@@ -26,7 +27,7 @@ pub fn definition() -> Table {
 
 /// Moves a table's counter past the ids in these changes, if it has an AUTO_INCREMENT column.
 pub(super) async fn pass(host: &impl Host, pair: &Pair, changes: &[Vec<RowChange<'_>>]) -> Result<(), Error> {
-    let mut shared = pair.local.def().columns.iter().take(pair.source.columns.len());
+    let mut shared = pair.local.columns.iter().take(pair.source.columns.len());
     let Some(column) = shared.position(|column| column.auto_increment) else {
         return Ok(());
     };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     error::{Error, ErrorCode},
     ids::NodeId,
     operation::filter::Comparison,

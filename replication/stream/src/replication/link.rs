@@ -1,7 +1,10 @@
 //! The table of a cluster's incoming links. An applier updates its link's row in every transaction.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
+    },
     error::{Error, ErrorCode},
     operation::{Change, Operation, OperationKind, filter::Comparison},
     row::value::{Value, ValueRef},

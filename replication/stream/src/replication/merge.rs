@@ -2,9 +2,9 @@
 
 use twofold_proto::{
     catalog::{
-        ColumnDef, DeclaredType, TableDef,
+        Column, DeclaredType, Table,
         replication::{Stamp, stamps_table},
-        schema::{ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::Error,
     message::Catalog,
@@ -60,9 +60,8 @@ impl Pair {
                  run `twofold replication resync` if the source has since dropped or disabled it"
             )));
         };
-        let (own, other) = (TableDef::from_stored(local), TableDef::from_stored(source));
-        let present = |at: usize| own.columns.get(at).filter(|column| column.since <= local.version);
-        let mut columns = other.columns.iter().enumerate();
+        let present = |at: usize| local.columns.get(at).filter(|column| column.since <= local.version);
+        let mut columns = source.columns.iter().enumerate();
         if let Some((_, column)) =
             columns.find(|(at, column)| present(*at).is_none_or(|own| !accepts(own, column)))
         {
@@ -108,7 +107,7 @@ impl Pair {
 }
 
 /// Whether every value of the source's column means the same in the local one.
-fn accepts(local: &ColumnDef, source: &ColumnDef) -> bool {
+fn accepts(local: &Column, source: &Column) -> bool {
     use ColumnType::{Binary, Text};
     let is_wide_enough = match (local.column_type, source.column_type) {
         (own @ Text { .. }, other @ Text { .. }) | (own @ Binary { .. }, other @ Binary { .. }) => {
@@ -145,17 +144,11 @@ fn accepts_sql_type(local: &DeclaredType, source: &DeclaredType) -> bool {
 
 #[cfg(test)]
 mod tests {
-
-    use twofold_proto::catalog::schema::Column;
-
     use super::*;
 
     #[test]
     fn types_that_are_stored_alike_can_differ_in_meaning() {
-        let type_of = |text: &str| {
-            ColumnDef::from_stored(&Column { declared: text.into(), ..Column::new("c", ColumnType::Bool) })
-                .declared_type
-        };
+        let type_of = DeclaredType::named;
         for (local, source, expected) in [
             ("int auto_increment", "", true),
             ("text", "varchar(9)", true),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::tables::SOURCES_TABLE;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     error::{Error, ErrorCode},
     operation::OperationKind,
     row::value::Value,

@@ -3,9 +3,9 @@
 use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Index,
         replication::{STANDBY_OWNER, Standby},
-        schema::{Index, IndexState},
+        schema::IndexState,
     },
     error::Error,
     ids::Epoch,
@@ -143,11 +143,10 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     local.replication.standby = Some(Standby { generation, source_version: source.version, ids });
     for entry in &mut entries {
         let existing = local.table_by_id(entry.table.id);
-        let (before, mut table) = (existing.map(TableDef::from_stored), TableDef::from_stored(&entry.table));
+        let table = &mut entry.table;
         // If an index could not be built here, a disk table may since have moved its columns out of memory.
         let reflected = table.clone();
-        let can_index =
-            |column: &u16| before.as_ref().is_none_or(|it| it.can_index_later(&reflected, *column));
+        let can_index = |column: &u16| existing.is_none_or(|it| it.can_index_later(&reflected, *column));
         table.indexes.retain(|index| index.entry_table_id().is_some() || index.columns.iter().all(can_index));
         for index in &mut table.indexes {
             index.state = match index.entry_table_id().is_some() {
@@ -157,8 +156,7 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
                 false => local_state(index, existing.map(|table| &table.indexes[..]), local.version + 1),
             };
         }
-        entry.table = table.to_stored();
-        if is_loading || table.purpose.is_hidden() {
+        if is_loading || table.purpose().is_hidden() {
             *entry = mirror::hidden(entry, STANDBY_OWNER);
         }
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use twofold_cluster_client::request::{End, Operations};
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Table,
         constraint::{ForeignKey, ParentKey, Relation},
-        schema::{Schema, Table},
+        schema::Schema,
         unique::{encode_entry_key, entries_table},
     },
     error::{Error, ErrorCode},
@@ -90,8 +90,7 @@ impl Crossing {
     /// Looks up the parent of every child row.
     async fn check<H: Host>(&self, host: &H, locks: &mut Locks<H>) -> Result<(), Error> {
         let child = rows::schema(self.child.clone())?;
-        let parent = self.parent.as_ref().map(TableDef::from_stored);
-        let Some(relation) = Relation::resolve(&self.key, child.def(), parent.as_ref()) else {
+        let Some(relation) = Relation::resolve(&self.key, &child, self.parent.as_ref()) else {
             return Ok(());
         };
         let parents = self.parent.as_ref().zip(relation.parent).map(Parents::new).transpose()?;

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     catalog::{
-        ColumnDef, TableDef,
+        Column, Table,
         constraint::Constraints,
-        schema::{Column, Schema, Table},
+        schema::Schema,
         sql_view::SqlView,
         stored_program::{ProgramKind, StoredProgram},
     },
@@ -41,12 +41,11 @@ pub struct StreamTable {
 impl StreamTable {
     pub(super) fn new(catalog: &Catalog, table: &Table) -> Result<StreamTable, Error> {
         let mut entry = settled(catalog, table);
-        let mut def = TableDef::from_stored(&entry.table);
-        def.indexes.retain(|index| index.is_public());
+        entry.table.indexes.retain(|index| index.is_public());
         entry.constraints.implicit_indexes.clear();
-        let is_delivered = |at: &u16| table.primary_key.contains(at) || !def.column(*at).is_hidden;
+        let is_delivered = |at: &u16| table.primary_key.contains(at) || !table.column(*at).is_hidden;
         Ok(StreamTable {
-            schema: rows::schema(def.to_stored())?,
+            schema: rows::schema(entry.table)?,
             constraints: entry.constraints,
             delivered: (0..table.columns.len() as u16).filter(is_delivered).collect(),
             parts: entry.parts,
@@ -66,7 +65,7 @@ impl StreamTable {
 
     /// The definitions of [`StreamTable::columns`].
     #[doc(hidden)]
-    pub fn column_defs(&self) -> impl ExactSizeIterator<Item = &ColumnDef> {
+    pub fn column_defs(&self) -> impl ExactSizeIterator<Item = &Column> {
         self.delivered.iter().map(|&at| self.schema.column(at))
     }
 

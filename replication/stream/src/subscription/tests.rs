@@ -1,7 +1,8 @@
 use twofold_proto::{
     catalog::{
+        Column, Index, Table, TableComment,
         hidden::hidden_name,
-        schema::{Column, ColumnType, Index, IndexState, Table},
+        schema::{ColumnType, IndexState},
     },
     ids::TableId,
 };
@@ -39,7 +40,7 @@ fn no_step_takes_a_name_that_is_in_use() {
 fn a_truncation_that_coincides_with_an_alteration_is_a_replacement() {
     let old = [table(1, "a")];
     assert_eq!(steps(&old, &[table(9, "a")]), "Truncated a");
-    assert_eq!(steps(&old, &[Table { comment: "new".into(), ..table(9, "a") }]), "Replaced a");
+    assert_eq!(steps(&old, &[Table { comment: TableComment::new("new"), ..table(9, "a") }]), "Replaced a");
     assert_eq!(steps(&old, &[table(2, "a")]), "Replaced a");
 }
 

@@ -205,9 +205,6 @@ impl<'a> Binder<'a> {
     fn callee(&self, kind: ProgramKind, name: &ProgramName, count: usize) -> Result<Rc<Program>, SqlError> {
         let database = name.database.clone().map_or_else(|| self.database(), Ok)?;
         let stored = self.stored_program(&ProgramKey::new(kind, &database, &name.name));
-        // The procedure of an event is for the scheduler, which has all privileges.
-        let stored = stored
-            .filter(|it| crate::event::Event::from_stored(it).is_none() || self.session.identity.grants.all);
         self.require_on_routine(Privilege::Execute, kind, &database, &name.name, stored.as_deref())?;
         let (Some(programs), Some(stored)) = (self.programs, stored) else {
             return Err(program::missing(kind, format_args!("{database}.{}", name.name)));

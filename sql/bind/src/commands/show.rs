@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use twofold_expr::{error::SqlError, expression::tree::Expr, types::SqlType};
-use twofold_proto::catalog::{TableDef, schema::Table, stored_program::ProgramKind};
+use twofold_proto::catalog::{Table, stored_program::ProgramKind};
 use twofold_sql_accounts::{name::TableName, privilege::Privileges};
 use twofold_sql_syntax::{
     ast,
@@ -142,6 +142,7 @@ impl Show {
                     ProgramKind::Procedure => ("Procedure", "Create Procedure"),
                     ProgramKind::Function => ("Function", "Create Function"),
                     ProgramKind::Trigger => ("Trigger", "SQL Original Statement"),
+                    ProgramKind::Event => ("Event", "Create Event"),
                 };
                 let settings =
                     ["character_set_client", "collation_connection", "Database Collation", "Created"];
@@ -247,7 +248,7 @@ impl Binder<'_> {
         }
         Ok(match self.trusting_definers(|| self.view(&name))? {
             Some(view) if self.stored_view(&name).is_some() => {
-                let columns = TableDef::new(name.catalog(), self.view_columns(&view), Vec::new()).to_stored();
+                let columns = Table::new(name.catalog(), self.view_columns(&view), Vec::new());
                 Show::DescribeView(Box::new(columns), like, full)
             }
             Some(view) => Show::ViewColumns(view.columns, like, full),

@@ -14,7 +14,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{TableDef, constraint::Constraints, disk_table::Storage, schema::Schema},
+    catalog::{Table, constraint::Constraints, disk_table::Storage, schema::Schema},
     row::collation::Collation,
 };
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
@@ -48,7 +48,7 @@ pub struct TableAlteration {
     /// The old definition.
     pub old: Arc<Schema>,
     /// The new definition, as that of a table to be created. A temporary table keeps its hidden name.
-    pub new: TableDef,
+    pub new: Table,
     /// The columns of `new` that get the collation of the database.
     pub inherits: Vec<u16>,
     /// The value of the option AUTO_INCREMENT.
@@ -100,7 +100,7 @@ struct Options<'c> {
 }
 
 /// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
-fn partitioning(table: &TableDef, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
+fn partitioning(table: &Table, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
     let placing = || table.distribution_key.iter().map(|&at| (at, &table.columns[usize::from(at)]));
     let is_hash = placing().any(|(_, column)| column.is_spread);
     if !is_hash && table.distribution_key == table.primary_key {
@@ -155,7 +155,7 @@ impl Binder<'_> {
     ) -> Result<Define, SqlError> {
         self.volatile.set(true);
         let alteration = self.alteration(self.changed_with(needed, name)?, clauses)?;
-        super::storage::check_pages_follow(alteration.old.def(), clauses)?;
+        super::storage::check_pages_follow(alteration.old.table(), clauses)?;
         if clauses.contains(&Clause::OrderBy) {
             refuse([(
                 alteration.new.is_keyless(),
@@ -195,11 +195,12 @@ impl Binder<'_> {
         let partitioning = match options.retention.partitions {
             Some(PartitionChange::Define(declared)) => declared.placement(),
             _ if options.retention.removes_partitioning => None,
-            _ => partitioning(old.schema.def(), &drafts)?,
+            _ => partitioning(old.schema.table(), &drafts)?,
         };
 
-        let collation = options.collation.or_else(|| default_collation(old.schema.def()));
-        let is_binary = options.is_binary || options.collation.is_none() && is_binary_table(old.schema.def());
+        let collation = options.collation.or_else(|| default_collation(old.schema.table()));
+        let is_binary =
+            options.is_binary || options.collation.is_none() && is_binary_table(old.schema.table());
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
         drafts.bind(self, options.converted, &mut columns)?;
         keys.bind(&drafts, &mut columns)?;
@@ -221,16 +222,16 @@ impl Binder<'_> {
         }
         match options.comment {
             Some(comment) => set_comment(&mut new, comment)?,
-            None => (new.comment, new.copies) = (old.schema.def().comment.clone(), old.schema.copies),
+            None => (new.comment, new.copies) = (old.schema.comment.clone(), old.schema.copies),
         }
-        super::search_index::inherit_centroids(&mut new, old.schema.def());
-        new.storage = options.storage.unwrap_or(old.schema.def().storage);
+        super::search_index::inherit_centroids(&mut new, old.schema.table());
+        new.storage = options.storage.unwrap_or(old.schema.storage);
         let definitions = clauses.iter().filter_map(|clause| match clause {
             Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
             _ => None,
         });
         self.check_storage(&new, definitions)?;
-        new.durability = options.durability.unwrap_or(old.schema.def().durability);
+        new.durability = options.durability.unwrap_or(old.schema.durability);
         self.check_durability(&new)?;
         refuse([(new.is_cache() && self.has_temporary(&name), "eviction from a temporary table")])?;
         if is_binary {
@@ -238,7 +239,7 @@ impl Binder<'_> {
         }
         collation.into_iter().for_each(|collation| settle_default(&mut new, collation));
         let partition_work =
-            self.set_retention(&name, &mut new, Some(old.schema.def()), &options.retention)?;
+            self.set_retention(&name, &mut new, Some(old.schema.table()), &options.retention)?;
         let changes_more = |clause: &Clause| {
             !matches!(
                 clause,
@@ -254,7 +255,7 @@ impl Binder<'_> {
         Ok(TableAlteration {
             next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
             unless_empty: self.set_initial_values(&mut new, &origins),
-            redis_pages: self.alter_redis_pages(old.schema.def(), clauses)?,
+            redis_pages: self.alter_redis_pages(old.schema.table(), clauses)?,
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,

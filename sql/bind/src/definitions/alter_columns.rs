@@ -9,7 +9,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef, schema::ColumnType},
+    catalog::{Column, Table, schema::ColumnType},
     row::{collation::Collation, value::Value},
 };
 use twofold_sql_accounts::name::check_name;
@@ -47,12 +47,12 @@ pub(super) struct DraftColumns<'c> {
 }
 
 /// A column of an existing table, as one of a table to be created.
-pub(super) fn as_new(column: &ColumnDef) -> ColumnDef {
-    ColumnDef { since: 1, initial: None, ..column.clone() }
+pub(super) fn as_new(column: &Column) -> Column {
+    Column { since: 1, initial: None, ..column.clone() }
 }
 
 /// CONVERT TO CHARACTER SET. As in MySQL, a TEXT column grows if it could not otherwise hold as many characters.
-fn convert(column: &mut ColumnDef, collation: Collation) {
+fn convert(column: &mut Column, collation: Collation) {
     let sql_type = SqlType::of(column);
     if !sql_type.is_text() || sql_type == SqlType::Json {
         return;
@@ -71,12 +71,12 @@ fn convert(column: &mut ColumnDef, collation: Collation) {
 
 impl<'c> DraftColumns<'c> {
     pub fn new(old: &'c BoundTable, clauses: &'c [Clause]) -> Result<DraftColumns<'c>, SqlError> {
-        let draft = |(at, column): (usize, &'c ColumnDef)| Draft {
+        let draft = |(at, column): (usize, &'c Column)| Draft {
             name: &column.name,
             origin: Some(at as u16),
             edit: Edit::None,
         };
-        let mut columns = DraftColumns { old, list: old.schema.def().shown_columns().map(draft).collect() };
+        let mut columns = DraftColumns { old, list: old.schema.shown_columns().map(draft).collect() };
         for clause in clauses {
             if let Clause::DropColumn(name) = clause {
                 columns.list.remove(columns.untouched(name).ok_or_else(|| cannot_drop(name))?);
@@ -208,7 +208,7 @@ impl<'c> DraftColumns<'c> {
                     continue;
                 }
                 (_, Some(origin)) => {
-                    ColumnDef { name: (*name).to_owned(), ..as_new(self.old.schema.column(*origin)) }
+                    Column { name: (*name).to_owned(), ..as_new(self.old.schema.column(*origin)) }
                 }
                 (_, None) => unreachable!("an added column has a definition"),
             };
@@ -230,7 +230,7 @@ impl<'c> DraftColumns<'c> {
     }
 
     /// Completes the new table, and returns the position in the old table of each of its columns. `inherits` has positions of columns.
-    pub fn finish(&self, new: &mut TableDef, inherits: &mut [u16]) -> Result<Vec<Option<u16>>, SqlError> {
+    pub fn finish(&self, new: &mut Table, inherits: &mut [u16]) -> Result<Vec<Option<u16>>, SqlError> {
         let says_null = |at: &u16| match self.list.get(usize::from(*at)) {
             Some(Draft { edit: Edit::Define(definition), .. }) => {
                 definition.attributes.contains(&ast::Attribute::Null)
@@ -243,9 +243,9 @@ impl<'c> DraftColumns<'c> {
             return Err(SqlError::new(codes::NULLABLE_KEY, text));
         }
         let mut origins: Vec<Option<u16>> = self.list.iter().map(|draft| draft.origin).collect();
-        let old = self.old.schema.def();
+        let old = self.old.schema.table();
         let is_same =
-            |old: &ColumnDef, new: &ColumnDef| old.is_hidden && old.key_expression() == new.key_expression();
+            |old: &Column, new: &Column| old.is_hidden && old.key_expression() == new.key_expression();
         let hidden = new.columns[origins.len()..].iter();
         origins.extend(hidden.map(|new| Some(old.columns.iter().position(|old| is_same(old, new))? as u16)));
         // A hidden column keeps its position if possible, so that appended columns follow it and the rows can stay in place.
@@ -259,7 +259,7 @@ impl<'c> DraftColumns<'c> {
         let mut moved = vec![0; order.len()];
         (0..).zip(&order).for_each(|(to, &from)| moved[from] = to);
         new.columns = order.iter().map(|&at| new.columns[at].clone()).collect();
-        let keys = new.indexes.iter_mut().map(|index| &mut index.index.columns);
+        let keys = new.indexes.iter_mut().map(|index| &mut index.columns);
         let keys = keys.chain([&mut new.primary_key, &mut new.distribution_key]);
         keys.flatten().chain(inherits).for_each(|position| *position = moved[usize::from(*position)]);
         Ok(order.iter().map(|&at| origins[at]).collect())
@@ -267,7 +267,7 @@ impl<'c> DraftColumns<'c> {
 }
 
 /// Whether the column's value in a new row is neither a constant nor the current time.
-pub(super) fn is_derived(column: &ColumnDef) -> bool {
+pub(super) fn is_derived(column: &Column) -> bool {
     let declared = Declared::of(column);
     declared.auto_increment || declared.is_hidden || declared.computed.is_some()
 }

@@ -2,7 +2,7 @@
 
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::catalog::{
-    TableDef,
+    Table,
     constraint::{CheckState, Constraints, ForeignKey, Relation, Revision, rename_columns},
     schema::Schema,
 };
@@ -193,7 +193,7 @@ impl TableAlteration {
         new.implicit_indexes = new.implicit_indexes.iter().filter_map(kept_name).collect();
 
         // The catalog renames the table in all constraints, so they are bound under its old name.
-        let mut table = TableDef { name: old.name.clone(), purpose: old.def().purpose, ..self.new.clone() };
+        let mut table = Table { name: old.name.clone(), ..self.new.clone() };
         scope.rebind(&table, &mut new)?;
         scope.add(&mut table, &mut new, &self.declarations)?;
         self.check_indexes(&table, &renamed_columns)?;
@@ -201,7 +201,7 @@ impl TableAlteration {
         if scope.session.checks_foreign_keys() {
             self.check_key_values()?;
         }
-        self.new = TableDef { name: self.new.name.clone(), purpose: self.new.purpose, ..table };
+        self.new = Table { name: self.new.name.clone(), ..table };
 
         let before = published(&old.constraints().declared);
         let was_enforced = |name: &String| {
@@ -218,7 +218,7 @@ impl TableAlteration {
                 .any(|check| check.state == CheckState::Enforced && !was_enforced(&check.name));
         // Validation can fail, and then only a rebuild could take the other changes back.
         self.forces_rebuild |=
-            adds && !self.only_adds_keys && self.in_place().is_none_or(|new| new.to_stored() != *old.table());
+            adds && !self.only_adds_keys && self.in_place().is_none_or(|new| new != *old.table());
         let mut of_copy = Constraints { checks: new.checks.clone(), ..Constraints::default() };
         for key in added_keys.iter().filter(|_| scope.session.checks_foreign_keys()) {
             of_copy.foreign_keys.push(self.pending_in_copy(key)?);
@@ -232,7 +232,7 @@ impl TableAlteration {
         let pending = ForeignKey { is_pending: true, ..key.clone() };
         let is_resolved = |relation: Relation| relation.parent.is_some();
         if key.parent == self.old.name
-            && !Relation::resolve(key, &self.new, Some(self.old.def())).is_some_and(is_resolved)
+            && !Relation::resolve(key, &self.new, Some(self.old.table())).is_some_and(is_resolved)
         {
             return Err(SqlError::not_supported(
                 "a foreign key to a key that the same statement adds or changes",
@@ -242,7 +242,7 @@ impl TableAlteration {
     }
 
     /// Fails if a foreign key that stays loses its last index, in the child or in the parent.
-    fn check_indexes(&self, table: &TableDef, renamed: &[(String, String)]) -> Result<(), SqlError> {
+    fn check_indexes(&self, table: &Table, renamed: &[(String, String)]) -> Result<(), SqlError> {
         let find = |names: &[String]| {
             let mut names = names.to_vec();
             rename_columns(&mut names, renamed);

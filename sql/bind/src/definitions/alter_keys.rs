@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::error::{SqlError, codes};
-use twofold_proto::catalog::{IndexDef, IndexRole, PartOptions, TableDef, schema::Index};
+use twofold_proto::catalog::{Index, IndexRole, PartOptions, Table};
 use twofold_sql_syntax::alter::Clause;
 
 use super::{
@@ -16,7 +16,7 @@ use crate::{PRIMARY, expressions::names::same_name, tree::BoundTable};
 
 /// A secondary index of the old table that stays.
 struct Kept<'c> {
-    index: &'c IndexDef,
+    index: &'c Index,
     new_name: Option<&'c String>,
 }
 
@@ -40,19 +40,14 @@ impl<'c> DraftKeys<'c> {
         dropped: &[&str],
         clauses: &'c [Clause],
     ) -> Result<DraftKeys<'c>, SqlError> {
-        let secondary = old
-            .schema
-            .def()
-            .indexes
-            .iter()
-            .filter(|index| !index.columns.is_empty() && !index.state.is_going());
+        let secondary =
+            old.schema.indexes.iter().filter(|index| !index.columns.is_empty() && !index.state.is_going());
         let kept = secondary
             // The statement abandons the replacement of a vector index, which is then started again.
             .filter(|index| index.role == IndexRole::Declared)
             .map(|index| Kept { index, new_name: None })
             .collect();
-        let mut keys =
-            DraftKeys { old, keeps_primary_key: !old.schema.def().declared_key().is_empty(), kept };
+        let mut keys = DraftKeys { old, keeps_primary_key: !old.schema.declared_key().is_empty(), kept };
         for name in dropped {
             if !(same_name(name, PRIMARY) && std::mem::take(&mut keys.keeps_primary_key)) {
                 keys.kept.remove(keys.untouched(name).map_err(|_| cannot_drop(name))?);
@@ -94,8 +89,8 @@ impl<'c> DraftKeys<'c> {
     /// Declares the keys for the new columns, ahead of those that the statement declares. A key loses the columns that are dropped,
     /// and goes with the last one.
     pub fn bind(&mut self, drafts: &DraftColumns<'_>, columns: &mut Columns) -> Result<(), SqlError> {
-        let old = self.old.schema.def();
-        let follow = |index: Option<&IndexDef>, origins: &[u16]| {
+        let old = self.old.schema.table();
+        let follow = |index: Option<&Index>, origins: &[u16]| {
             let part = |(position, &origin): (usize, &u16)| {
                 let part = index.map(|index| index.part(position)).unwrap_or_default();
                 if let Some(text) = old.column(origin).key_expression() {
@@ -134,14 +129,14 @@ impl<'c> DraftKeys<'c> {
     }
 
     /// Completes the new table, and returns the new names of the secondary indexes that stay, by their old names.
-    pub fn finish(&self, new: &mut TableDef) -> BTreeMap<String, String> {
+    pub fn finish(&self, new: &mut Table) -> BTreeMap<String, String> {
         // In a table of another frontend, the index on the primary key is optional and can have any name.
         let own =
             self.old.schema.indexes.iter().filter(|index| index.columns.is_empty() && index.is_public());
         if self.keeps_primary_key && own.clone().all(|index| index.name != PRIMARY) {
-            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new()).into()));
+            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new())));
         }
-        let prefixes = self.old.schema.def().indexes.iter().filter(|index| {
+        let prefixes = self.old.schema.indexes.iter().filter(|index| {
             let is_needed = || {
                 new.primary_index().is_some_and(|own| {
                     own.role == IndexRole::KeyPrefixes

@@ -5,7 +5,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     types::SqlType,
 };
-use twofold_proto::catalog::{ColumnDef, GeometryType, IndexDef, TableDef, schema::Index};
+use twofold_proto::catalog::{Column, GeometryType, Index, Table};
 use twofold_sql_syntax::alter::{Algorithm, Lock};
 
 use super::alter_columns::is_derived;
@@ -15,7 +15,7 @@ use crate::TableAlteration;
 #[derive(Clone, PartialEq, Debug)]
 pub enum AlterMethod {
     /// The catalog gets this definition, as a [`Redefinition`](twofold_proto::catalog::redefine::Redefinition).
-    InPlace(Box<TableDef>),
+    InPlace(Box<Table>),
     /// The rows are copied to a new table.
     Rebuild {
         /// Columns of the new table, each with the old column that has its values.
@@ -26,12 +26,12 @@ pub enum AlterMethod {
 }
 
 /// The spatial type and the SRID that a column's values must have.
-pub(crate) fn geometry(column: &ColumnDef) -> (Option<GeometryType>, Option<u32>) {
+pub(crate) fn geometry(column: &Column) -> (Option<GeometryType>, Option<u32>) {
     (column.geometry_type(), column.srid)
 }
 
 /// Whether each stored value of one column is valid in the other, and means the same there.
-pub fn keeps_meaning(old: &ColumnDef, new: &ColumnDef) -> bool {
+pub fn keeps_meaning(old: &Column, new: &Column) -> bool {
     use SqlType::*;
     let (from, to) = (Declared::of(old), Declared::of(new));
     let is_wider = match (from.sql_type, to.sql_type) {
@@ -55,12 +55,12 @@ pub fn keeps_meaning(old: &ColumnDef, new: &ColumnDef) -> bool {
 
 impl TableAlteration {
     /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
-    pub(super) fn in_place(&self) -> Option<TableDef> {
+    pub(super) fn in_place(&self) -> Option<Table> {
         self.appending(|column| !is_derived(column))
     }
 
     /// Like [`TableAlteration::in_place`], if these columns can be appended.
-    fn appending(&self, is_allowed: fn(&ColumnDef) -> bool) -> Option<TableDef> {
+    fn appending(&self, is_allowed: fn(&Column) -> bool) -> Option<Table> {
         let TableAlteration { new, origins, .. } = self;
         let (kept, dropped): (Vec<u16>, Vec<u16>) =
             (0..self.old.columns.len() as u16).partition(|&at| origins.contains(&Some(at)));
@@ -71,14 +71,14 @@ impl TableAlteration {
         if dropped.iter().any(has_parts) {
             return None;
         }
-        let (old, count) = (&self.old.def().without_columns(&dropped)?, kept.len());
+        let (old, count) = (&self.old.without_columns(&dropped)?, kept.len());
         let keeps_layout = origins.iter().take(count).copied().eq(kept.into_iter().map(Some))
             && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
             && old.copies.is_some() == new.copies.is_some();
         if !keeps_layout || self.unless_empty.is_some() {
             return None;
         }
-        let mut table = TableDef { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
+        let mut table = Table { id: old.id, version: old.version, copies: old.copies, ..new.clone() };
         table.dropped_columns.clone_from(&old.dropped_columns);
         for (old, new) in old.columns.iter().zip(&mut table.columns) {
             // Rows that predate a column read its default, unless it has an initial value.
@@ -91,20 +91,18 @@ impl TableAlteration {
             column.since = self.old.version + 1;
             is_allowed(column).then_some(())?;
         }
-        let stays = |index: &IndexDef| {
+        let stays = |index: &Index| {
             let name = match self.kept_indexes.get(&index.name) {
                 Some(name) => name,
                 // An index that is being dropped keeps its options.
                 None if index.state.is_going() => return Some(index.clone()),
                 None => Some(&index.name).filter(|_| index.columns.is_empty())?,
             };
-            let index = Index { name: name.clone(), ..index.index.clone() };
-            Some(match new.indexes.iter().find(|declared| declared.name == *name) {
-                Some(declared) => IndexDef { index, ..declared.clone() },
-                None => index.into(),
-            })
+            let index = Index { name: name.clone(), ..index.clone() };
+            let declared = new.indexes.iter().find(|declared| declared.name == *name);
+            Some(index.with_options_of(declared.unwrap_or(&Index::new("", Vec::new()))))
         };
-        let is_added = |index: &&IndexDef| {
+        let is_added = |index: &&Index| {
             !index.columns.is_empty() && self.kept_indexes.values().all(|kept| *kept != index.name)
         };
         table.indexes = old.indexes.iter().filter_map(stays).collect();
@@ -114,7 +112,7 @@ impl TableAlteration {
         if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
             return None;
         }
-        self.old.def().keeps_rows_in(&table).then_some(table)
+        self.old.keeps_rows_in(&table).then_some(table)
     }
 
     /// Decides how the table is altered.
@@ -126,9 +124,8 @@ impl TableAlteration {
         let in_place = self.in_place().filter(|_| !self.must_rebuild());
         let added = in_place.as_ref().map_or(0, |table| table.added_indexes().count());
         // MySQL appends a VIRTUAL column instantly. Here the rows hold its values, so that takes an online rebuild.
-        let is_virtual = |column: &ColumnDef| {
-            !is_derived(column) || Declared::of(column).computed == Some(Computed::Virtual)
-        };
+        let is_virtual =
+            |column: &Column| !is_derived(column) || Declared::of(column).computed == Some(Computed::Virtual);
         let must_be_instant = self.algorithm == Algorithm::Instant
             && (in_place.is_some()
                 || self.must_rebuild()
@@ -152,7 +149,7 @@ impl TableAlteration {
             .filter_map(|(new, old)| Some((new, (*old)?)))
             .filter(is_copied)
             .collect();
-        let is_id = |column: &ColumnDef| Declared::of(column).auto_increment;
+        let is_id = |column: &Column| Declared::of(column).auto_increment;
         let source = |at: u16| copied.iter().find(|pair| pair.0 == at).map(|pair| usize::from(pair.1));
         let is_numbered = (0..)
             .zip(&self.new.columns)

@@ -6,7 +6,7 @@ use twofold_expr::{
     temporal,
     types::SqlType,
 };
-use twofold_proto::catalog::ColumnDef;
+use twofold_proto::catalog::Column;
 
 use super::alter_method::keeps_meaning;
 use crate::{AlterMethod, TableAlteration};
@@ -30,7 +30,7 @@ impl TableAlteration {
     }
 }
 
-fn is_kept(old: &ColumnDef, new: &ColumnDef, is_strict: bool) -> bool {
+fn is_kept(old: &Column, new: &Column, is_strict: bool) -> bool {
     let (from, to) = (Declared::of(old), Declared::of(new));
     let is_same_charset = collation::charset(old.collation) == collation::charset(new.collation);
     // Even a strict server replaces NULL in a TIMESTAMP.
@@ -52,7 +52,7 @@ fn is_kept(old: &ColumnDef, new: &ColumnDef, is_strict: bool) -> bool {
     keeps_meaning(old, new) || is_strict && fits_or_fails
 }
 
-fn has_plain_default(column: &ColumnDef, declared: Declared) -> bool {
+fn has_plain_default(column: &Column, declared: Declared) -> bool {
     let is_zero = column
         .default
         .as_ref()

@@ -5,7 +5,7 @@ use twofold_expr::{
     error::{SqlError, codes},
 };
 use twofold_proto::{
-    catalog::{ColumnDef, DefaultCollation, TableDef, schema::ColumnType},
+    catalog::{Column, DefaultCollation, Table, schema::ColumnType},
     row::collation::Collation,
 };
 
@@ -57,36 +57,36 @@ fn unquoted(name: &str) -> String {
 }
 
 /// The default collation that a table's options name.
-pub(super) fn recorded_default(table: &TableDef) -> Option<Collation> {
+pub(super) fn recorded_default(table: &Table) -> Option<Collation> {
     let Some(DefaultCollation::Named(name)) = &table.default_collation else { return None };
     collation::by_name(name).ok()
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
-pub(super) fn default_collation(table: &TableDef) -> Option<Collation> {
-    let is_text = |column: &&ColumnDef| matches!(column.column_type, ColumnType::Text { .. });
+pub(super) fn default_collation(table: &Table) -> Option<Collation> {
+    let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
     recorded_default(table)
         .or_else(|| table.columns.iter().find(is_text).map(|column| column.collation.as_named()))
 }
 
 /// Records the default collation of a new table.
-pub(super) fn record_default(table: &mut TableDef, default: Collation) {
+pub(super) fn record_default(table: &mut Table, default: Collation) {
     table.default_collation = Some(DefaultCollation::Named(collation::name(default).into()));
 }
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
-pub(super) fn is_binary_table(table: &TableDef) -> bool {
+pub(super) fn is_binary_table(table: &Table) -> bool {
     table.default_collation == Some(DefaultCollation::Binary)
 }
 
 /// Records `binary` as a table's default character set, in place of any other.
-pub(super) fn record_binary(table: &mut TableDef) {
+pub(super) fn record_binary(table: &mut Table) {
     table.default_collation = Some(DefaultCollation::Binary);
 }
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
 /// `_bin` collation so far, gets that of the database's character set.
-pub fn inherit_collation(columns: &mut [ColumnDef], inherits: &[u16], of_database: Collation) {
+pub fn inherit_collation(columns: &mut [Column], inherits: &[u16], of_database: Collation) {
     for &position in inherits {
         let column = &mut columns[usize::from(position)];
         let is_binary = column.collation.is_by_code_point();
@@ -95,7 +95,7 @@ pub fn inherit_collation(columns: &mut [ColumnDef], inherits: &[u16], of_databas
 }
 
 /// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.
-pub fn settle_default(table: &mut TableDef, of_database: Collation) {
+pub fn settle_default(table: &mut Table, of_database: Collation) {
     if is_binary_table(table) {
         return;
     }

@@ -11,7 +11,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, TableDef},
+    catalog::{Column, Table},
     row::value::Value,
 };
 
@@ -19,13 +19,9 @@ use super::alter_columns::is_derived;
 use crate::Binder;
 
 impl Binder<'_> {
-    /// Sets [`ColumnDef::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some
+    /// Sets [`Column::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some
     /// column has no valid value.
-    pub(super) fn set_initial_values(
-        &self,
-        table: &mut TableDef,
-        origins: &[Option<u16>],
-    ) -> Option<SqlError> {
+    pub(super) fn set_initial_values(&self, table: &mut Table, origins: &[Option<u16>]) -> Option<SqlError> {
         let mut failure = None;
         for (column, _) in table.columns.iter_mut().zip(origins).filter(|(_, origin)| origin.is_none()) {
             let Declared { sql_type, default_now, .. } = Declared::of(column);
@@ -43,7 +39,7 @@ impl Binder<'_> {
     }
 
     /// The implicit default of a NOT NULL column. That of a date is invalid in the default SQL mode.
-    pub(crate) fn implied_value(&self, column: &ColumnDef) -> Result<Value, SqlError> {
+    pub(crate) fn implied_value(&self, column: &Column) -> Result<Value, SqlError> {
         let (sql_type, mut context) = (SqlType::of(column), self.session.context(&[], Kept::default()));
         if !context.sql_mode.has(SqlMode::STRICT) {
             context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
@@ -53,7 +49,7 @@ impl Binder<'_> {
 }
 
 /// What MySQL gives rows in a new column that is NOT NULL and has no default. Days and times have none that is right.
-fn implied(column: &ColumnDef, sql_type: SqlType) -> Datum {
+fn implied(column: &Column, sql_type: SqlType) -> Datum {
     match sql_type {
         SqlType::Enum(_) if !Declared::of(column).is_set => {
             column.members().first().map_or("", String::as_str).into()

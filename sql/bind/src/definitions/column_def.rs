@@ -13,7 +13,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, Generated},
+    catalog::{Column, DeclaredType, Generated},
     row::{collation::Collation, value::Value},
 };
 use twofold_sql_accounts::name::check_name;
@@ -32,7 +32,7 @@ const COMMENT_MAX: usize = 1024;
 /// The columns of a table while they are collected, and the keys that are declared with them.
 #[derive(Default)]
 pub(crate) struct Columns {
-    pub list: Vec<ColumnDef>,
+    pub list: Vec<Column>,
     /// The primary key.
     pub key: Option<Key>,
     pub indexes: Vec<Key>,
@@ -52,7 +52,7 @@ pub(crate) struct Columns {
 
 impl Columns {
     /// Appends a column that needs no binding.
-    pub fn adopt(&mut self, column: ColumnDef) -> Result<(), SqlError> {
+    pub fn adopt(&mut self, column: Column) -> Result<(), SqlError> {
         self.check_unused(&column.name).map(|()| self.list.push(column))
     }
 
@@ -110,7 +110,7 @@ impl Binder<'_> {
         let sql_type = if is_binary { as_bytes(declared.sql_type) } else { declared.sql_type };
         let mut has_invalid_update = false;
         let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
-        let mut column = ColumnDef { nullable: true, ..ColumnDef::new(name.clone(), sql_type.column_type()) };
+        let mut column = Column { nullable: true, ..Column::new(name.clone(), sql_type.column_type()) };
         let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
         for attribute in &definition.attributes {
             match attribute {
@@ -191,7 +191,7 @@ impl Binder<'_> {
     /// Replaces the default of a column by that of a DEFAULT clause, or removes it.
     pub(super) fn set_default(
         &self,
-        column: &mut ColumnDef,
+        column: &mut Column,
         default: Option<&ColumnDefault>,
     ) -> Result<(), SqlError> {
         let mut declared = Declared { default_now: false, ..Declared::of(column) };
@@ -233,7 +233,7 @@ impl Binder<'_> {
     fn default(
         &self,
         expr: &ast::Expr,
-        column: &ColumnDef,
+        column: &Column,
         sql_type: SqlType,
     ) -> Result<Option<Value>, SqlError> {
         let invalid = || invalid_default(&column.name);
@@ -320,7 +320,7 @@ fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
 ///
 /// # Errors
 /// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
-pub fn check_values(columns: &[ColumnDef]) -> Result<(), SqlError> {
+pub fn check_values(columns: &[Column]) -> Result<(), SqlError> {
     for column in columns {
         if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
             return Err(invalid_default(&column.name));

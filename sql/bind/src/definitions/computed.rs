@@ -14,7 +14,7 @@ use twofold_expr::{
     time_zone::TimeZone,
     value::Datum,
 };
-use twofold_proto::catalog::{TableDef, schema::Schema, stored_program::TriggerEvent};
+use twofold_proto::catalog::{Table, schema::Schema, stored_program::TriggerEvent};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::{Scanner, ast, parse_expression};
 
@@ -40,8 +40,9 @@ fn events(conflict: &Conflict) -> &'static [TriggerEvent] {
 
 impl Binder<'_> {
     /// Checks the expressions of a table that is being defined or altered.
-    pub(super) fn check_computed(&self, table: &TableDef) -> Result<(), SqlError> {
-        let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+    pub(super) fn check_computed(&self, table: &Table) -> Result<(), SqlError> {
+        let schema =
+            Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
         let table = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
         self.computed_columns(&table, |_| true).map(drop)
     }

@@ -13,9 +13,9 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::catalog::{
-    ColumnDef, IndexDef, TableDef,
+    Column, Index, Table,
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Relation, rename_columns},
-    schema::{Index, Schema},
+    schema::Schema,
 };
 use twofold_sql_accounts::name::{TableName, check_name, quoted};
 use twofold_sql_syntax::{ast, parse_expression};
@@ -131,7 +131,7 @@ impl Scope<'_> {
     /// MySQL's error for an invalid constraint, or for one that conflicts with another.
     pub fn declare_for(
         &self,
-        table: &mut TableDef,
+        table: &mut Table,
         declarations: &[Declaration],
     ) -> Result<Constraints, SqlError> {
         let mut constraints = Constraints::default();
@@ -146,7 +146,7 @@ impl Scope<'_> {
     /// Adds constraints and their indexes, without [verifying](Scope::verify) them.
     pub(super) fn add(
         &self,
-        table: &mut TableDef,
+        table: &mut Table,
         constraints: &mut Constraints,
         declarations: &[Declaration],
     ) -> Result<(), SqlError> {
@@ -195,7 +195,7 @@ impl Scope<'_> {
     }
 
     /// Compiles the CHECK constraints again, after the table's columns have changed.
-    pub(super) fn rebind(&self, table: &TableDef, constraints: &mut Constraints) -> Result<(), SqlError> {
+    pub(super) fn rebind(&self, table: &Table, constraints: &mut Constraints) -> Result<(), SqlError> {
         for check in &mut constraints.checks {
             check.program = self.compile(table, &check.name, &check.text)?;
         }
@@ -206,7 +206,7 @@ impl Scope<'_> {
     /// `renamed` has the old and new names of its renamed columns.
     pub(super) fn verify(
         &self,
-        table: &TableDef,
+        table: &Table,
         constraints: &Constraints,
         renamed: &[(String, String)],
     ) -> Result<(), SqlError> {
@@ -225,14 +225,14 @@ impl Scope<'_> {
             {
                 let mut key = key.clone();
                 rename_columns(&mut key.parent_columns, renamed);
-                verify_parent(&key, child.def(), table, is_strict)?;
+                verify_parent(&key, child.table(), table, is_strict)?;
             }
         }
         Ok(())
     }
 
     /// Data nodes do not compute generated columns, so an action must change neither them nor their inputs.
-    fn verify_generated(&self, key: &ForeignKey, table: &TableDef) -> Result<(), SqlError> {
+    fn verify_generated(&self, key: &ForeignKey, table: &Table) -> Result<(), SqlError> {
         let updates = key.on_update.writes() || key.on_delete == ReferentialAction::SetNull;
         if !updates || !table.columns.iter().any(|column| Declared::of(column).is_generated()) {
             return Ok(());
@@ -253,22 +253,22 @@ impl Scope<'_> {
         }
     }
 
-    fn others(&self, table: &TableDef) -> impl Iterator<Item = &Arc<Schema>> {
+    fn others(&self, table: &Table) -> impl Iterator<Item = &Arc<Schema>> {
         self.tables.iter().filter(|other| other.name != table.name)
     }
 
-    fn parent_of<'t>(&'t self, key: &ForeignKey, child: &'t TableDef) -> Option<&'t TableDef> {
-        let other = || self.tables.iter().find(|table| table.name == key.parent).map(|schema| schema.def());
+    fn parent_of<'t>(&'t self, key: &ForeignKey, child: &'t Table) -> Option<&'t Table> {
+        let other = || self.tables.iter().find(|table| table.name == key.parent).map(|schema| schema.table());
         if key.parent == child.name { Some(child) } else { other() }
     }
 
     /// Names are unique per kind of constraint within a database.
-    fn verify_names(&self, table: &TableDef, constraints: &Constraints) -> Result<(), SqlError> {
+    fn verify_names(&self, table: &Table, constraints: &Constraints) -> Result<(), SqlError> {
         if constraints.is_empty() {
             return Ok(());
         }
         let database = TableName::from_catalog(&table.name).database;
-        let neighbors = self.others(table).filter(|_| !table.purpose.is_hidden()).filter(|other| {
+        let neighbors = self.others(table).filter(|_| !table.purpose().is_hidden()).filter(|other| {
             !other.constraints().declared.is_empty()
                 && TableName::from_catalog(&other.name).database == database
         });
@@ -284,7 +284,7 @@ impl Scope<'_> {
 
     fn check(
         &self,
-        table: &TableDef,
+        table: &Table,
         name: String,
         condition: &ast::Expr,
         of_column: Option<&str>,
@@ -306,7 +306,7 @@ impl Scope<'_> {
     }
 
     /// Binds a condition with the default session settings, so that it does not depend on who declared it.
-    fn compile(&self, table: &TableDef, name: &str, text: &str) -> Result<Vec<u8>, SqlError> {
+    fn compile(&self, table: &Table, name: &str, text: &str) -> Result<Vec<u8>, SqlError> {
         let unsupported = || SqlError::not_supported(format_args!("CHECK ({text})"));
         let (parsed, condition) = parse_expression(text)?;
         let from = From::of_table(bound_table(table)?);
@@ -330,8 +330,9 @@ impl Scope<'_> {
     }
 }
 
-fn bound_table(table: &TableDef) -> Result<BoundTable, SqlError> {
-    let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+fn bound_table(table: &Table) -> Result<BoundTable, SqlError> {
+    let schema =
+        Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
     Ok(BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema)))
 }
 
@@ -392,14 +393,14 @@ pub fn name_taken(is_check: bool, name: &str) -> SqlError {
     }
 }
 
-fn names_at(table: &TableDef, columns: &[u16]) -> Vec<String> {
+fn names_at(table: &Table, columns: &[u16]) -> Vec<String> {
     columns.iter().map(|column| table.columns[usize::from(*column)].name.clone()).collect()
 }
 
 /// Gives the table an index on a foreign key's columns, unless it has one. It replaces the shorter ones that the same statement has
 /// added, from position `created` on.
 fn add_index(
-    table: &mut TableDef,
+    table: &mut Table,
     created: usize,
     constraints: &mut Constraints,
     columns: Vec<u16>,
@@ -410,7 +411,7 @@ fn add_index(
         .try_for_each(|&column| checked_prefix(&table.columns[usize::from(column)], None).map(drop))?;
     let (implicit, first) = (&mut constraints.implicit_indexes, &table.columns[usize::from(columns[0])].name);
     // As in MySQL, an implicit index on the same columns gives way to one with the new key's name.
-    let gives_way = |index: &IndexDef| {
+    let gives_way = |index: &Index| {
         index.columns == columns
             && implicit.contains(&index.name)
             && !same_name(&index.name, name.unwrap_or(first))
@@ -423,33 +424,33 @@ fn add_index(
     }
     let name = index_name(name, first, &table.indexes)?;
     implicit.push(name.clone());
-    table.indexes.push(Index::new(name, columns).into());
+    table.indexes.push(Index::new(name, columns));
     table.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))
 }
 
 /// Whether an index makes an implicit one on these columns unnecessary. As in MySQL, a descending one does not, and migration tools
 /// rely on being able to drop it.
-fn replaces_implicit(table: &TableDef, index: &IndexDef, columns: &[u16]) -> bool {
+fn replaces_implicit(table: &Table, index: &Index, columns: &[u16]) -> bool {
     index.is_public()
         && table.supports(index, columns)
         && index.parts.iter().take(columns.len()).all(|part| !part.descending)
 }
 
 /// The name of an implicit index that another index can replace.
-pub fn replaceable_index<'t>(table: &'t TableDef, constraints: &Constraints) -> Option<&'t str> {
-    let is_redundant = |index: &&IndexDef| {
+pub fn replaceable_index<'t>(table: &'t Table, constraints: &Constraints) -> Option<&'t str> {
+    let is_redundant = |index: &&Index| {
         let replaces =
-            |other: &IndexDef| other.name != index.name && replaces_implicit(table, other, &index.columns);
+            |other: &Index| other.name != index.name && replaces_implicit(table, other, &index.columns);
         constraints.implicit_indexes.contains(&index.name) && table.indexes.iter().any(replaces)
     };
     table.indexes.iter().find(is_redundant).map(|index| &*index.name)
 }
 
 /// Checks that the columns of a foreign key can take the values that its actions give them.
-fn verify_actions(key: &ForeignKey, table: &TableDef, constraints: &Constraints) -> Result<(), SqlError> {
+fn verify_actions(key: &ForeignKey, table: &Table, constraints: &Constraints) -> Result<(), SqlError> {
     let sets_null = [key.on_delete, key.on_update].contains(&ReferentialAction::SetNull);
     for position in key_positions(&table.columns, &key.columns)? {
-        let column @ ColumnDef { name, nullable, .. } = &table.columns[usize::from(position)];
+        let column @ Column { name, nullable, .. } = &table.columns[usize::from(position)];
         if (sets_null || key.on_update.writes()) && Declared::of(column).is_generated() {
             let clause = match key.on_update.writes() {
                 true => format!("ON UPDATE {}", key.on_update.name()),
@@ -488,12 +489,7 @@ pub(super) fn check_of_column(constraints: &Constraints, column: u16) -> Option<
 }
 
 /// Unless `is_strict`, collations may differ, so that two tables can be converted one after the other.
-fn verify_parent(
-    key: &ForeignKey,
-    child: &TableDef,
-    parent: &TableDef,
-    is_strict: bool,
-) -> Result<(), SqlError> {
+fn verify_parent(key: &ForeignKey, child: &Table, parent: &Table, is_strict: bool) -> Result<(), SqlError> {
     let missing = |code, what: &str| {
         let text = format!(
             "Failed to add the foreign key constraint. Missing {what} for constraint '{}' in the referenced table '{}'",
@@ -509,7 +505,7 @@ fn verify_parent(
             .ok_or_else(|| missing(codes::NO_PARENT_COLUMN, &format!("column '{name}'")))?;
         let (own, referenced) = (&child.columns[usize::from(own)], &parent.columns[usize::from(position)]);
         let collation = if is_strict { own.collation } else { referenced.collation };
-        if !are_compatible(&ColumnDef { collation, ..own.clone() }, referenced) {
+        if !are_compatible(&Column { collation, ..own.clone() }, referenced) {
             let text = format!(
                 "Referencing column '{}' and referenced column '{name}' in foreign key constraint '{}' are incompatible.",
                 own.name, key.name
@@ -522,8 +518,8 @@ fn verify_parent(
 }
 
 /// Strings may differ in length, and times in precision. Other types must be the same.
-fn are_compatible(child: &ColumnDef, parent: &ColumnDef) -> bool {
-    let class = |column: &ColumnDef| match SqlType::of(column) {
+fn are_compatible(child: &Column, parent: &Column) -> bool {
+    let class = |column: &Column| match SqlType::of(column) {
         SqlType::Bool => SqlType::Integer { bytes: 1, unsigned: false },
         SqlType::Decimal { scale, .. } => SqlType::Decimal { precision: 0, scale },
         SqlType::Time(_) => SqlType::Time(0),

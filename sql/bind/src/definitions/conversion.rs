@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_expr::{declared::Computed, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
-use twofold_proto::catalog::{ColumnDef, schema::Schema};
+use twofold_proto::catalog::{Column, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 
 use super::alter_method::geometry;
@@ -41,10 +41,8 @@ impl Binder<'_> {
     /// Binds the conversion of rows. `copied` pairs new columns with old ones.
     pub fn row_conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
         let name = TableName::from_catalog(&old.name);
-        let renamed = Schema::new(twofold_proto::catalog::schema::Table {
-            name: old.name.clone(),
-            ..new.table().clone()
-        });
+        let renamed =
+            Schema::new(twofold_proto::catalog::Table { name: old.name.clone(), ..new.table().clone() });
         let new = renamed.map_or_else(|_| new.clone(), Arc::new);
         let [old, mut new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
         // The definition has been checked. If an expression is missing nevertheless, the first row fails.
@@ -88,15 +86,13 @@ impl Binder<'_> {
         let Ok(is_zoned) = self.zoned_columns(new) else { return };
         let mut is_same: Vec<bool> =
             sources.iter().map(|it| matches!(it, ColumnSource::Unchanged(_))).collect();
-        for (to, after) in
-            new.schema.def().columns.iter().enumerate().filter(|(_, it)| it.generated.is_some())
-        {
-            let is_same_column = |before: &ColumnDef| {
+        for (to, after) in new.schema.columns.iter().enumerate().filter(|(_, it)| it.generated.is_some()) {
+            let is_same_column = |before: &Column| {
                 (&before.name, &before.generated, &before.declared_type, before.collation)
                     == (&after.name, &after.generated, &after.declared_type, after.collation)
                     && (after.nullable || !before.nullable)
             };
-            let Some(source) = old.schema.def().columns.iter().position(is_same_column) else { continue };
+            let Some(source) = old.schema.columns.iter().position(is_same_column) else { continue };
             let reads =
                 self.column_expression(new, to, &TimeZone::default()).map(|expr| rows::needed([&expr]));
             is_same[to] = reads.is_ok_and(|reads| reads.iter().all(|&at| is_same[usize::from(at)]));

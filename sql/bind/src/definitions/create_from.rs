@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::catalog::{ColumnDef, DeclaredType, IndexDef, IndexRole, TableDef, schema::Index};
+use twofold_proto::catalog::{Column, DeclaredType, Index, IndexRole, Table};
 use twofold_sql_accounts::{
     name::{NAME_MAX, TableName},
     privilege::{Privilege, Privileges},
@@ -80,8 +80,8 @@ pub(super) fn stored_type(expr: &Expr, sql_type: SqlType) -> SqlType {
 }
 
 /// A column with the type, collation, literal default and comment of another, but none of its other attributes.
-pub(crate) fn bare_copy(origin: &ColumnDef) -> ColumnDef {
-    ColumnDef {
+pub(crate) fn bare_copy(origin: &Column) -> Column {
+    Column {
         declared_type: match &origin.declared_type {
             known if known.is_sql() => known.clone(),
             _ => Declared::of(origin).declared_type(Vec::new()),
@@ -89,7 +89,7 @@ pub(crate) fn bare_copy(origin: &ColumnDef) -> ColumnDef {
         collation: origin.collation,
         default: origin.default.clone(),
         comment: origin.comment.clone(),
-        ..ColumnDef::new("", origin.column_type)
+        ..Column::new("", origin.column_type)
     }
 }
 
@@ -139,7 +139,7 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
         }
         if let (true, Define::CreateTable { table, constraints, .. }) = (create.is_temporary, &define) {
-            crate::refuse([(TableDef::from_stored(table).is_cache(), "eviction from a temporary table")])?;
+            crate::refuse([(table.is_cache(), "eviction from a temporary table")])?;
             check_temporary(constraints)?;
         }
         let (name, is_temporary, if_not_exists) =
@@ -158,14 +158,14 @@ impl Binder<'_> {
             ));
         }
         let source = self.table_of(source, None)?.schema;
-        let source_def = source.def();
-        let is_copied = |index: &&IndexDef| index.is_public() && index.role != IndexRole::Replacement;
-        let copy = |column: &ColumnDef| ColumnDef {
+        let source_def = source.table();
+        let is_copied = |index: &&Index| index.is_public() && index.role != IndexRole::Replacement;
+        let copy = |column: &Column| Column {
             collation: self.session.collation_in(Some(&name.database), column.collation),
             ..as_new(column)
         };
         let columns = source_def.columns.iter().map(copy).collect();
-        let mut table = TableDef {
+        let mut table = Table {
             id: source.id,
             distribution_key: source.distribution_key.clone(),
             indexes: source_def.indexes.iter().filter(is_copied).cloned().collect(),
@@ -173,11 +173,11 @@ impl Binder<'_> {
             storage: source_def.storage,
             durability: source_def.durability,
             comment: source_def.comment.clone(),
-            ..TableDef::new(name.catalog(), columns, source.primary_key.clone())
+            ..Table::new(name.catalog(), columns, source.primary_key.clone())
         };
         if table.indexes.iter().all(|index| !index.columns.is_empty()) && table.index_named(PRIMARY).is_none()
         {
-            table.indexes.insert(0, Index::new(PRIMARY, Vec::new()).into());
+            table.indexes.insert(0, Index::new(PRIMARY, Vec::new()));
         }
         self.set_retention(&name, &mut table, Some(source_def), &Default::default())?;
         default_collation(source_def).into_iter().for_each(|collation| record_default(&mut table, collation));
@@ -185,7 +185,7 @@ impl Binder<'_> {
             record_binary(&mut table);
         }
         Ok(Define::CreateTable {
-            table: table.to_stored(),
+            table: Box::new(table),
             inherits: Vec::new(),
             if_not_exists: create.if_not_exists,
             counts_from: None,
@@ -244,19 +244,19 @@ impl Binder<'_> {
     }
 
     /// The column that stores one column of a query's result.
-    fn selected(&self, select: &Select, at: usize, result: &ResultColumn) -> ColumnDef {
+    fn selected(&self, select: &Select, at: usize, result: &ResultColumn) -> Column {
         let output = &select.output[at];
         let source = output.column.and_then(|column| select.from.source_of(column));
         let origin =
             source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| table.schema.column(at));
-        let is_plain = |column: &&ColumnDef| {
+        let is_plain = |column: &&Column| {
             column.declared_type != DeclaredType::Native && SqlType::of(column) == result.sql_type
         };
         let (mut column, has_zero_default) = match origin.filter(is_plain) {
             Some(origin) => {
                 // The column keeps its type, literal default and CURRENT_TIMESTAMP, but no expression and no counter.
                 let (default_now, update_now, srid) = (origin.default_now, origin.update_now, origin.srid);
-                (ColumnDef { default_now, update_now, srid, ..bare_copy(origin) }, origin.auto_increment)
+                (Column { default_now, update_now, srid, ..bare_copy(origin) }, origin.auto_increment)
             }
             None => {
                 let sql_type = stored_type(&output.expr, result.sql_type);
@@ -266,7 +266,7 @@ impl Binder<'_> {
                     ..Declared::new(sql_type)
                 };
                 let mut column =
-                    ColumnDef { declared_type: declared.declared_type(Vec::new()), ..sql_type.column("") };
+                    Column { declared_type: declared.declared_type(Vec::new()), ..sql_type.column("") };
                 if result.details.is_geometry {
                     column.declared_type = crate::expressions::geometry::type_of(&output.expr);
                 }
@@ -279,6 +279,6 @@ impl Binder<'_> {
         if has_zero_default {
             column.default = self.implied_value(&column).ok();
         }
-        ColumnDef { name: result.name.clone(), nullable: result.nullable, ..column }
+        Column { name: result.name.clone(), nullable: result.nullable, ..column }
     }
 }

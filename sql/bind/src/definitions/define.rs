@@ -11,11 +11,10 @@ use twofold_expr::{
 use twofold_proto::{
     Durability,
     catalog::{
-        ColumnDef, TableComment, TableDef,
+        Column, Table, TableComment,
         disk_table::Storage,
         eviction::EVICT_LRU,
         redefine::{Redefinition, ViewRename},
-        schema::Table,
         sql_view::SqlView,
     },
     ids::TableId,
@@ -56,7 +55,7 @@ pub enum Define {
     /// Makes a table.
     CreateTable {
         /// The table, as the catalog has it.
-        table: Table,
+        table: Box<Table>,
         /// The columns that compare as the database says.
         inherits: Vec<u16>,
         /// It may be there.
@@ -256,7 +255,7 @@ impl Binder<'_> {
     pub(super) fn create_table(
         &self,
         create: &ast::CreateTable,
-        given: &[Option<ColumnDef>],
+        given: &[Option<Column>],
     ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
@@ -295,7 +294,7 @@ impl Binder<'_> {
         self.set_retention(&name, &mut table, None, &retention)?;
         let if_not_exists = create.if_not_exists;
         Ok(Define::CreateTable {
-            table: table.to_stored(),
+            table: Box::new(table),
             if_not_exists,
             inherits,
             counts_from,
@@ -309,7 +308,7 @@ impl Binder<'_> {
         name: &TableName,
         columns: Columns,
         partitioning: Option<&Partitioning>,
-    ) -> Result<TableDef, SqlError> {
+    ) -> Result<Table, SqlError> {
         let mut table = keyed_table(name.catalog(), columns.list, columns.key.as_ref())?;
         for key in columns.indexes {
             let index = self.lenient_index(key, &table)?;
@@ -323,7 +322,7 @@ impl Binder<'_> {
     }
 
     /// Checks the complete definition of a new or altered table.
-    fn check_table(&self, table: &TableDef) -> Result<(), SqlError> {
+    fn check_table(&self, table: &Table) -> Result<(), SqlError> {
         check_auto_increment(table)?;
         if table.shown_columns().all(|(_, column)| column.is_invisible) {
             return Err(SqlError::new(
@@ -367,7 +366,7 @@ impl Binder<'_> {
 }
 
 /// Sets the columns that place a table's rows.
-pub(crate) fn partition(table: &mut TableDef, partitioning: &Partitioning) -> Result<(), SqlError> {
+pub(crate) fn partition(table: &mut Table, partitioning: &Partitioning) -> Result<(), SqlError> {
     let named = positions(&table.columns, &partitioning.columns)?;
     // Such a table has only logical partitions.
     let named = if table.is_keyless() { Vec::new() } else { named };
@@ -390,7 +389,7 @@ pub(crate) fn partition(table: &mut TableDef, partitioning: &Partitioning) -> Re
 }
 
 /// The place of the column of this name.
-pub(crate) fn find_column(columns: &[ColumnDef], name: &str) -> Option<usize> {
+pub(crate) fn find_column(columns: &[Column], name: &str) -> Option<usize> {
     columns.iter().position(|column| column.name.to_lowercase() == name.to_lowercase())
 }
 
@@ -400,7 +399,7 @@ pub(super) fn first_id(value: &str) -> Result<u64, SqlError> {
 }
 
 /// Refuses an AUTO_INCREMENT option beyond the column's type. One past its end is how dumps describe a full table.
-pub(super) fn check_first_id(columns: &[ColumnDef], first: u64) -> Result<u64, SqlError> {
+pub(super) fn check_first_id(columns: &[Column], first: u64) -> Result<u64, SqlError> {
     let counted = columns.iter().map(Declared::of).find(|declared| declared.auto_increment);
     let range = counted.and_then(|declared| declared.sql_type.integer_range());
     let beyond = range.is_some_and(|(_, max)| i128::from(first) > max + 1);
@@ -408,7 +407,7 @@ pub(super) fn check_first_id(columns: &[ColumnDef], first: u64) -> Result<u64, S
 }
 
 /// Applies the option COMMENT.
-pub(super) fn set_comment(table: &mut TableDef, comment: String) -> Result<(), SqlError> {
+pub(super) fn set_comment(table: &mut Table, comment: String) -> Result<(), SqlError> {
     match is_fully_replicated(&comment)? {
         // The catalog chooses the ID.
         true => table.copies = Some(TableId(0)),

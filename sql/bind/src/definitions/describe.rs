@@ -11,8 +11,8 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{
-        ColumnDef, TableDef,
-        schema::{Column, ColumnType, Schema},
+        Column, Table,
+        schema::{ColumnType, Schema},
     },
     row::{collation::Collation, value::Value},
     search::Method,
@@ -24,17 +24,17 @@ use super::charset::{BINARY, default_collation, is_binary_table};
 pub(crate) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
 
 /// A table's comment; empty if it has none.
-pub(crate) fn shown_comment(table: &TableDef) -> &str {
+pub(crate) fn shown_comment(table: &Table) -> &str {
     if table.copies.is_some() { FULLY_REPLICATED } else { table.comment.text() }
 }
 
 /// A table's default collation.
-pub(crate) fn table_collation(table: &TableDef) -> Collation {
+pub(crate) fn table_collation(table: &Table) -> Collation {
     default_collation(table).unwrap_or(collation::DEFAULT)
 }
 
 /// The name of that collation, or `binary`.
-pub(crate) fn default_collation_name(table: &TableDef) -> &'static str {
+pub(crate) fn default_collation_name(table: &Table) -> &'static str {
     if is_binary_table(table) { BINARY } else { collation::name(table_collation(table)) }
 }
 
@@ -51,7 +51,7 @@ pub(super) fn storage(generated: Declared) -> &'static str {
 }
 
 /// A column's literal default, without quotes.
-pub(super) fn default_text(value: &Value, column: &ColumnDef, declared: Declared) -> String {
+pub(super) fn default_text(value: &Value, column: &Column, declared: Declared) -> String {
     match (value.as_integer(), declared.sql_type) {
         (Some(bits), SqlType::Bit(_)) => format!("b'{bits:b}'"),
         (_, sql_type) => declared
@@ -87,24 +87,24 @@ pub fn with_local_defaults(schema: Arc<Schema>, zone: &TimeZone) -> Arc<Schema> 
 }
 
 /// The expression of a generated column or of a default, as SHOW CREATE TABLE prints it; empty if there is none.
-pub(super) fn shown_expression(column: &ColumnDef) -> String {
+pub(super) fn shown_expression(column: &Column) -> String {
     let canonical = |text: &str| super::check_text::canonical(text).unwrap_or_else(|| text.to_owned());
     column.expression().map(canonical).unwrap_or_default()
 }
 
 /// The same for DESCRIBE and `information_schema`, where MySQL escapes it a second time.
-pub(crate) fn escaped_expression(column: &ColumnDef) -> String {
+pub(crate) fn escaped_expression(column: &Column) -> String {
     shown_expression(column).replace('\\', "\\\\").replace('\'', "\\'")
 }
 
 /// What DESCRIBE tells of each column: name, type, NULL, key, default, extra.
-pub(crate) fn described_columns(table: &TableDef) -> Vec<Vec<Datum>> {
+pub(crate) fn described_columns(table: &Table) -> Vec<Vec<Datum>> {
     // Like MySQL, this reports the first unique key without NULLs and prefixes in place of a missing primary key.
     let promoted = table.shown_indexes().find(|index| table.index_rank(index) == 0 && !index.has_prefix());
     let primary = promoted
         .filter(|_| table.declared_key().is_empty())
         .map_or(table.declared_key(), |index| &index.columns);
-    let row = |(index, column): (usize, &ColumnDef)| {
+    let row = |(index, column): (usize, &Column)| {
         let declared = Declared::of(column);
         let now = current_timestamp(declared.sql_type);
         let default = match &column.default {

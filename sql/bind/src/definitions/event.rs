@@ -9,7 +9,7 @@ use twofold_expr::{
     temporal,
     value::Datum,
 };
-use twofold_proto::catalog::stored_program::{ProgramKey, ProgramKind, StoredProgram};
+use twofold_proto::catalog::stored_program::{Period, ProgramKey, ProgramKind, Schedule, StoredProgram};
 use twofold_sql_accounts::{account::Who, name::check_name, privilege::Privilege};
 use twofold_sql_syntax::{
     event::{EventDefinition, When},
@@ -19,17 +19,17 @@ use twofold_sql_syntax::{
 use super::program_statement::{ProgramDefinition, apply, defining};
 use crate::{
     Binder,
-    event::{self, Event, Period, SECOND, Schedule, legacy::procedure_name},
+    event::{self, SECOND},
     refuse, syntax_error,
     tree::{Show, Statement},
 };
 
 impl Binder<'_> {
-    /// The key of an event's procedure, and that procedure if it exists.
+    /// The key of an event, and its definition if it exists.
     fn event(&self, name: &ProgramName) -> Result<(ProgramKey, Option<Arc<StoredProgram>>), SqlError> {
         let database = self.database_of(name)?;
         self.session.require_on_database(Privilege::Event, &database)?;
-        let key = ProgramKey::new(ProgramKind::Procedure, &database, &procedure_name(&name.name));
+        let key = ProgramKey::new(ProgramKind::Event, &database, &name.name);
         let stored = self.stored_program(&key);
         Ok((key, stored))
     }
@@ -72,8 +72,8 @@ impl Binder<'_> {
         let clauses = &definition.clauses;
         let mut schedule = old
             .as_deref()
-            .and_then(Event::from_stored)
-            .map_or(Schedule { is_enabled: true, ..Schedule::default() }, |event| event.schedule);
+            .and_then(|old| old.schedule.clone())
+            .unwrap_or(Schedule { is_enabled: true, ..Schedule::default() });
         schedule.is_enabled = clauses.is_enabled.unwrap_or(schedule.is_enabled);
         schedule.is_preserved = clauses.is_preserved.unwrap_or(schedule.is_preserved);
         if let Some(when) = &clauses.when {
@@ -93,18 +93,17 @@ impl Binder<'_> {
             }
         }
         let mut program = old.as_deref().cloned().unwrap_or_else(|| StoredProgram {
-            kind: ProgramKind::Procedure,
+            kind: ProgramKind::Event,
             database: key.database.clone(),
-            name: procedure_name(name),
+            name: name.clone(),
             created: self.now,
             ..StoredProgram::default()
         });
         if let Some(new_name) = &clauses.new_name {
-            (program.database, program.name) =
-                (self.check_new_event(&key, new_name)?, procedure_name(&new_name.name));
+            (program.database, program.name) = (self.check_new_event(&key, new_name)?, new_name.name.clone());
         }
         (program.definer_user, program.definer_host) = (definer.user.clone(), definer.host.clone());
-        schedule.store_in(&mut program);
+        program.schedule = Some(schedule);
         program.altered = self.now;
         if let Some(body) = &definition.body {
             (program.body, program.sql_mode) = (body.clone(), session.sql_mode.to_string());
@@ -180,8 +179,10 @@ impl Binder<'_> {
     pub(crate) fn show_create_event(&self, event: &ProgramName) -> Result<Statement, SqlError> {
         let name = &*event.name;
         let stored = self.event(event)?.1.ok_or_else(|| event::unknown(name))?;
-        let (zone, text) = Event::from_stored(&stored)
-            .map(|it| (it.schedule.time_zone.clone(), event::create_statement(&it)))
+        let (zone, text) = stored
+            .schedule
+            .as_ref()
+            .map(|schedule| (schedule.time_zone.clone(), event::create_statement(&stored, schedule)))
             .unwrap_or_default();
         let row = [
             name,

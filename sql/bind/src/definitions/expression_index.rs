@@ -15,7 +15,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, Generated, schema::Schema},
+    catalog::{Column, Generated, schema::Schema},
     row::collation::Collation,
 };
 use twofold_sql_accounts::name::TableName;
@@ -126,8 +126,8 @@ impl Binder<'_> {
         if wanted.is_empty() {
             return Ok(());
         }
-        let bind = |list: Vec<ColumnDef>| {
-            let schema = Schema::of(&keyed_table(table.catalog(), list, columns.key.as_ref())?);
+        let bind = |list: Vec<Column>| {
+            let schema = Schema::new(keyed_table(table.catalog(), list, columns.key.as_ref())?);
             let schema = schema.map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
             Ok::<_, SqlError>(BoundTable::new(table.clone(), None, Arc::new(schema)))
         };
@@ -144,7 +144,7 @@ impl Binder<'_> {
                 return Err(SqlError::new(codes::INDEX_ON_AUTO_INCREMENT, text));
             }
             let sql_type = indexed_type(&expr)?;
-            let mut column = ColumnDef {
+            let mut column = Column {
                 nullable: true,
                 is_hidden: true,
                 generated: Some(Generated { expression: text.clone(), is_stored: false }),

@@ -6,7 +6,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, IndexMethod, PartOptions, TableDef, global_index, schema::Index},
+    catalog::{Column, Index, IndexMethod, PartOptions, Table, global_index},
     limits::KEY_BYTES_MAX,
     search::Method,
 };
@@ -120,7 +120,7 @@ impl Key {
     }
 
     /// The index that it declares for a table.
-    pub fn index(&self, table: &TableDef) -> Result<IndexDef, SqlError> {
+    pub fn index(&self, table: &Table) -> Result<Index, SqlError> {
         let (columns, parts) = self.resolve(&table.columns)?;
         let first = if let Indexed::Column(name) = &self.parts[0].0 { name.as_str() } else { DEFAULT_NAME };
         let name = index_name(self.name.as_ref(), first, &table.indexes)?;
@@ -134,13 +134,13 @@ impl Key {
         Ok(index)
     }
 
-    fn with_options(&self, index: Index, parts: Vec<PartOptions>) -> IndexDef {
+    fn with_options(&self, index: Index, parts: Vec<PartOptions>) -> Index {
         let (method, comment) = (self.method.clone(), self.comment.clone());
-        IndexDef { method, parts, is_invisible: self.is_invisible, comment, ..index.into() }
+        Index { method, parts, is_invisible: self.is_invisible, comment, ..index }
     }
 
     /// The positions of its columns, and their options. A prefix that covers its whole column is dropped.
-    fn resolve(&self, columns: &[ColumnDef]) -> Result<(Vec<u16>, Vec<PartOptions>), SqlError> {
+    fn resolve(&self, columns: &[Column]) -> Result<(Vec<u16>, Vec<PartOptions>), SqlError> {
         let mut key = Vec::new();
         for (indexed, _) in &self.parts {
             let at = match indexed {
@@ -179,7 +179,7 @@ impl Key {
 }
 
 /// The prefix of a column that an index covers, given the declared one.
-pub(super) fn checked_prefix(column: &ColumnDef, prefix: Option<u32>) -> Result<Option<u32>, SqlError> {
+pub(super) fn checked_prefix(column: &Column, prefix: Option<u32>) -> Result<Option<u32>, SqlError> {
     use SqlType::*;
     let name = &column.name;
     let (code, text) = match (SqlType::of(column), prefix) {
@@ -209,7 +209,7 @@ pub(super) fn checked_prefix(column: &ColumnDef, prefix: Option<u32>) -> Result<
 
 /// The positions of the columns that a key names.
 pub(crate) fn positions<'n>(
-    columns: &[ColumnDef],
+    columns: &[Column],
     names: impl IntoIterator<Item = &'n String>,
 ) -> Result<Vec<u16>, SqlError> {
     let mut key = Vec::new();
@@ -219,7 +219,7 @@ pub(crate) fn positions<'n>(
     Ok(key)
 }
 
-fn position(columns: &[ColumnDef], name: &str) -> Result<u16, SqlError> {
+fn position(columns: &[Column], name: &str) -> Result<u16, SqlError> {
     let found = find_column(columns, name).filter(|&at| !columns[at].is_hidden);
     let missing =
         || SqlError::new(codes::NO_KEY_COLUMN, format!("Key column '{name}' doesn't exist in table"));
@@ -235,11 +235,7 @@ fn push_distinct(key: &mut Vec<u16>, at: u16, name: &str) -> Result<(), SqlError
 }
 
 /// An index's name. One without a name has that of its first column, and a number if that is taken.
-pub(super) fn index_name(
-    name: Option<&String>,
-    first: &str,
-    indexes: &[IndexDef],
-) -> Result<String, SqlError> {
+pub(super) fn index_name(name: Option<&String>, first: &str, indexes: &[Index]) -> Result<String, SqlError> {
     let taken = |name: &str| indexes.iter().any(|index| index.name.to_lowercase() == name.to_lowercase());
     let name = match name {
         Some(name) if name.eq_ignore_ascii_case(PRIMARY) => {
@@ -261,9 +257,9 @@ pub(super) fn index_name(
 /// key, the table gets the hidden column [`ROW_ID`] as its last.
 pub(super) fn keyed_table(
     name: String,
-    mut columns: Vec<ColumnDef>,
+    mut columns: Vec<Column>,
     key: Option<&Key>,
-) -> Result<TableDef, SqlError> {
+) -> Result<Table, SqlError> {
     if key.is_some_and(|key| key.parts.iter().any(|(part, _)| matches!(part, Indexed::Expression(_)))) {
         return Err(SqlError::new(
             codes::EXPRESSION_IN_PRIMARY_KEY,
@@ -288,24 +284,24 @@ pub(super) fn keyed_table(
     if key.is_none() || has_prefix && whole_bytes > KEY_BYTES_MAX {
         let reserved = find_column(&columns, ROW_ID).is_some();
         refuse([(reserved, &format!("a column named {ROW_ID} in a table without a primary key"))])?;
-        let hidden = ColumnDef { is_hidden: true, ..SqlType::UNSIGNED.column(ROW_ID) };
+        let hidden = Column { is_hidden: true, ..SqlType::UNSIGNED.column(ROW_ID) };
         stored = vec![columns.len() as u16];
         columns.push(hidden);
     }
-    let mut ordering = IndexDef::from(Index::new(PRIMARY, Vec::new()));
+    let mut ordering = Index::new(PRIMARY, Vec::new());
     if let Some(key) = key.filter(|_| stored == declared) {
-        ordering = key.with_options(ordering.index, parts.clone());
+        ordering = key.with_options(ordering, parts.clone());
     }
-    let mut table = TableDef::new(name, columns, stored);
+    let mut table = Table::new(name, columns, stored);
     table.indexes.push(ordering);
     if let Some(key) = key.filter(|_| has_prefix) {
-        table.indexes.push(IndexDef::key_prefixes(key.with_options(Index::new(PRIMARY, declared), parts)));
+        table.indexes.push(Index::key_prefixes(key.with_options(Index::new(PRIMARY, declared), parts)));
     }
     Ok(table)
 }
 
 /// Checks that a table has at most one AUTO_INCREMENT column, and that some key starts with it.
-pub(super) fn check_auto_increment(table: &TableDef) -> Result<(), SqlError> {
+pub(super) fn check_auto_increment(table: &Table) -> Result<(), SqlError> {
     let Some(column) = table.auto_increment_column() else { return Ok(()) };
     let has_second = table.columns[usize::from(column) + 1..].iter().any(|other| other.auto_increment);
     let mut keys = table

@@ -7,7 +7,7 @@ use twofold_expr::{
     error::{SqlError, codes},
     value::Datum,
 };
-use twofold_proto::catalog::{Purge, TableDef, schema::Schema};
+use twofold_proto::catalog::{Purge, Table, schema::Schema};
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::{
     ast,
@@ -65,7 +65,7 @@ fn with_canonical_keys(mut all: LogicalPartitions) -> LogicalPartitions {
 
 /// Whether each table could hold the rows of the other.
 fn is_exchangeable(one: &Schema, other: &Schema) -> bool {
-    let layout = |table: &TableDef| {
+    let layout = |table: &Table| {
         let columns = table.shown_columns().map(|(_, column)| {
             (
                 column.name.to_lowercase(),
@@ -78,7 +78,7 @@ fn is_exchangeable(one: &Schema, other: &Schema) -> bool {
         let indexes = table.shown_indexes().map(|index| (index.columns.clone(), index.is_unique()));
         (Vec::from_iter(columns), table.primary_key.clone(), BTreeSet::from_iter(indexes))
     };
-    layout(one.def()) == layout(other.def())
+    layout(one.table()) == layout(other.table())
 }
 
 impl Binder<'_> {
@@ -86,7 +86,7 @@ impl Binder<'_> {
     pub(super) fn change_partitions(
         &self,
         table: &TableName,
-        definition: &TableDef,
+        definition: &Table,
         old: Option<LogicalPartitions>,
         change: &PartitionChange,
     ) -> Result<(Option<LogicalPartitions>, Option<PartitionWork>), SqlError> {
@@ -184,7 +184,7 @@ impl Binder<'_> {
     }
 
     /// Whether the catalog keeps these partitions. A clause that only places the rows needs none.
-    fn is_recorded(&self, declared: &LogicalPartitions, definition: &TableDef) -> Result<bool, SqlError> {
+    fn is_recorded(&self, declared: &LogicalPartitions, definition: &Table) -> Result<bool, SqlError> {
         let placing = declared.placement();
         if placing.is_some_and(|placing| placing.columns.is_empty() || !definition.is_keyless()) {
             return Ok(declared.partitions.len() > 1);
@@ -202,7 +202,7 @@ impl Binder<'_> {
         let has_foreign_keys = |table: &Schema| {
             table.constraints().is_referenced() || !table.constraints().to_parents.is_empty()
         };
-        let (code, problem) = if other.def().partitioning.is_some() {
+        let (code, problem) = if other.partitioning.is_some() {
             (codes::EXCHANGE_PARTITIONED, "is partitioned")
         } else if other.is_hidden() {
             (codes::EXCHANGE_TEMPORARY, "is temporary")

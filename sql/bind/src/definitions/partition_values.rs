@@ -9,7 +9,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::catalog::{ColumnDef, TableDef};
+use twofold_proto::catalog::{Column, Table};
 use twofold_sql_accounts::name::quoted;
 use twofold_sql_syntax::{
     logical_partitions::{LogicalPartitions, MAXVALUE, Partition},
@@ -22,12 +22,12 @@ use crate::{Binder, expressions::names::same_name, session::Session};
 type Tuple = Vec<Option<Datum>>;
 
 /// The column that a key of `PARTITION BY … COLUMNS` names.
-pub(super) fn key_column<'t>(table: &'t TableDef, key: &str) -> Option<&'t ColumnDef> {
+pub(super) fn key_column<'t>(table: &'t Table, key: &str) -> Option<&'t Column> {
     table.columns.iter().find(|column| same_name(&quoted(&column.name), key))
 }
 
 /// The collations of the table's columns must be final.
-pub fn check_partition_values(table: &TableDef, session: &Session) -> Result<(), SqlError> {
+pub fn check_partition_values(table: &Table, session: &Session) -> Result<(), SqlError> {
     let Some(text) = &table.partitioning else { return Ok(()) };
     let all = LogicalPartitions::parse(text)?;
     let mut tuples = tuples_of(&all.partitions, &all, table, session)?;
@@ -55,7 +55,7 @@ pub(super) fn check_reorganized(
     all: &LogicalPartitions,
     removed: &BTreeSet<usize>,
     added: &[Partition],
-    table: &TableDef,
+    table: &Table,
     session: &Session,
 ) -> Result<(), SqlError> {
     let (Some(&first), Some(&last), Some(new)) = (removed.first(), removed.last(), added.last()) else {
@@ -78,7 +78,7 @@ pub(super) fn check_reorganized(
 
 /// The partitions from which to build conditions on rows. Beside a bare YEAR column, the bound 1 would mean 2001.
 /// Strings get the padding of their columns.
-pub(crate) fn for_conditions(mut all: LogicalPartitions, table: &TableDef) -> LogicalPartitions {
+pub(crate) fn for_conditions(mut all: LogicalPartitions, table: &Table) -> LogicalPartitions {
     let mut values = all.partitions.iter().flat_map(|partition| &partition.tuples).flatten();
     if !all.has_columns
         && key_column(table, &all.keys[0]).is_some_and(|column| SqlType::of(column) == SqlType::Year)
@@ -104,7 +104,7 @@ pub(crate) fn for_conditions(mut all: LogicalPartitions, table: &TableDef) -> Lo
 fn tuples_of<'p>(
     partitions: impl IntoIterator<Item = &'p Partition>,
     all: &LogicalPartitions,
-    table: &TableDef,
+    table: &Table,
     session: &Session,
 ) -> Result<Vec<Tuple>, SqlError> {
     let columns: Vec<_> =
@@ -112,7 +112,7 @@ fn tuples_of<'p>(
     let evaluate = |literal: &str| {
         Binder::new(&|_| None, session, 0, &parse_expression(literal)?.0).value_of_text(literal)
     };
-    let value = |(literal, column): (&String, &Option<&ColumnDef>)| match literal.as_str() {
+    let value = |(literal, column): (&String, &Option<&Column>)| match literal.as_str() {
         MAXVALUE => Ok(None),
         _ => comparable(evaluate(literal)?, *column, session).map(Some),
     };
@@ -123,7 +123,7 @@ fn tuples_of<'p>(
         .collect()
 }
 
-fn comparable(value: Datum, column: Option<&ColumnDef>, session: &Session) -> Result<Datum, SqlError> {
+fn comparable(value: Datum, column: Option<&Column>, session: &Session) -> Result<Datum, SqlError> {
     let Some(column) = column.filter(|_| !value.is_null()) else { return Ok(value) };
     let (sql_type, context) = (SqlType::of(column), session.context(&[], Kept::default()));
     match stored_value(&value, column, sql_type, 1, &context) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_expr::expression::Binary;
 use twofold_expr::types::SqlType;
-use twofold_proto::catalog::TableDef;
+use twofold_proto::catalog::Table;
 use twofold_sql_accounts::name::quoted;
 use twofold_sql_syntax::{
     ast::{Expr as Ast, Literal, Prefix},
@@ -45,7 +45,7 @@ pub struct PortablePartitions {
 
 /// Finds the columns of a partitioning. Each method returns `None` for something that MySQL refuses.
 struct Inspector<'t> {
-    table: &'t TableDef,
+    table: &'t Table,
     columns: Vec<u16>,
 }
 
@@ -148,7 +148,7 @@ impl Inspector<'_> {
 impl PortablePartitions {
     /// The partitions with this text, if MySQL accepts them for the columns and indexes of a table. It accepts none for a table that
     /// takes part in a foreign key.
-    pub fn new(table: &TableDef, text: &str) -> Option<PortablePartitions> {
+    pub fn new(table: &Table, text: &str) -> Option<PortablePartitions> {
         let (all, mut inspector) =
             (LogicalPartitions::parse(text).ok()?, Inspector { table, columns: Vec::new() });
         [&all]

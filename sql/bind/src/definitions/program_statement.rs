@@ -232,7 +232,6 @@ impl Binder<'_> {
         changes: &Characteristics,
     ) -> Result<Statement, SqlError> {
         let (key, stored) = self.changed_program(kind, name)?;
-        let stored = stored.filter(|stored| crate::event::Event::from_stored(stored).is_none());
         let old =
             stored.ok_or_else(|| program::missing(kind, format_args!("{}.{}", key.database, name.name)))?;
         let new = apply(changes, StoredProgram { altered: self.now, ..StoredProgram::clone(&old) })?;

@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::catalog::{TableDef, schema::Schema};
+use twofold_proto::catalog::{Table, schema::Schema};
 use twofold_sql_accounts::{name::TableName, privilege::Privilege};
 use twofold_sql_syntax::{
     expiry::Expiry,
@@ -46,8 +46,8 @@ impl Binder<'_> {
     pub(super) fn set_retention(
         &self,
         name: &TableName,
-        new: &mut TableDef,
-        old: Option<&TableDef>,
+        new: &mut Table,
+        old: Option<&Table>,
         clauses: &Retention<'_>,
     ) -> Result<Option<PartitionWork>, SqlError> {
         let kept = old.and_then(|old| old.partitioning.as_deref()).filter(|_| !clauses.removes_partitioning);
@@ -76,7 +76,8 @@ impl Binder<'_> {
             }
         }
         if let Some(partitions) = &partitions {
-            let schema = Schema::of(new).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+            let schema =
+                Schema::new(new.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
             let table = BoundTable::new(name.clone(), None, Arc::new(schema));
             [partitions]
                 .into_iter()
@@ -119,7 +120,7 @@ impl Binder<'_> {
                 ),
             };
             let is_allowed = if partitions.has_columns {
-                let of = SqlType::of(key_column(table.schema.def(), key).ok_or_else(unknown)?);
+                let of = SqlType::of(key_column(table.schema.table(), key).ok_or_else(unknown)?);
                 let is_string = matches!(
                     of,
                     SqlType::Char(_) | SqlType::Varchar(_) | SqlType::Binary(_) | SqlType::Varbinary(_)

@@ -6,7 +6,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, IndexDef, PartOptions, TableDef},
+    catalog::{Column, Index, PartOptions, Table},
     search::{ELEMENTS_TYPE, Method},
 };
 
@@ -16,10 +16,10 @@ use crate::refuse;
 /// Checks the columns of a search index, and returns their prefix lengths.
 pub(super) fn checked_prefixes(
     method: Method,
-    parts: &[(&ColumnDef, &PartOptions)],
+    parts: &[(&Column, &PartOptions)],
 ) -> Result<Vec<Option<u32>>, SqlError> {
     let is_array =
-        |column: &ColumnDef| column.key_expression().is_some() && column.declared_type == ELEMENTS_TYPE;
+        |column: &Column| column.key_expression().is_some() && column.declared_type == ELEMENTS_TYPE;
     if parts.iter().any(|(column, part)| part.descending && (method != Method::Array || is_array(column))) {
         let kind = if method == Method::Array { "multi-valued" } else { "spatial/fulltext/hash" };
         return Err(SqlError::new(
@@ -32,7 +32,7 @@ pub(super) fn checked_prefixes(
         Method::Array => {
             let arrays = parts.iter().filter(|(column, _)| is_array(column)).count();
             refuse([(arrays > 1, "more than one multi-valued key part per index")])?;
-            let prefix = |(column, part): &(&ColumnDef, &PartOptions)| {
+            let prefix = |(column, part): &(&Column, &PartOptions)| {
                 if is_array(column) { Ok(None) } else { checked_prefix(column, part.prefix) }
             };
             return parts.iter().map(prefix).collect();
@@ -56,7 +56,7 @@ pub(super) fn checked_prefixes(
     Ok(vec![None])
 }
 
-fn check_text(column: &ColumnDef, first: &ColumnDef) -> Result<(), SqlError> {
+fn check_text(column: &Column, first: &Column) -> Result<(), SqlError> {
     let declared = Declared::of(column);
     let (code, text) = match declared.sql_type {
         SqlType::Json => return checked_prefix(column, None).map(drop),
@@ -76,8 +76,8 @@ fn check_text(column: &ColumnDef, first: &ColumnDef) -> Result<(), SqlError> {
 }
 
 /// Gives the vector indexes of a new definition the centroids that they had in the old one, if those still suit their columns.
-pub(super) fn inherit_centroids(new: &mut TableDef, old: &TableDef) {
-    let dimensions = |table: &TableDef, index: &IndexDef| match index.search_method()? {
+pub(super) fn inherit_centroids(new: &mut Table, old: &Table) {
+    let dimensions = |table: &Table, index: &Index| match index.search_method()? {
         Method::Vector { generation, .. } => {
             Some((generation, table.columns[usize::from(index.columns[0])].vector_dimensions()))
         }

@@ -2,7 +2,7 @@
 
 use twofold_expr::error::SqlError;
 use twofold_proto::{
-    catalog::{Purpose, TableDef, disk_table::Storage},
+    catalog::{Purpose, Table, disk_table::Storage},
     format::ClusterVersion,
 };
 use twofold_sql_accounts::name::TableName;
@@ -14,7 +14,7 @@ impl Binder<'_> {
     /// Checks the storage of a new or altered table. It must satisfy the STORAGE attributes of the column `definitions`.
     pub(super) fn check_storage<'d>(
         &self,
-        table: &TableDef,
+        table: &Table,
         definitions: impl IntoIterator<Item = &'d ast::ColumnDef>,
     ) -> Result<(), SqlError> {
         refuse([(table.is_on_disk() && table.is_cache(), "eviction (EVICT_LRU) from a disk table")])?;
@@ -37,7 +37,7 @@ impl Binder<'_> {
     }
 
     /// Checks that the cluster can store a table's durability.
-    pub(super) fn check_durability(&self, table: &TableDef) -> Result<(), SqlError> {
+    pub(super) fn check_durability(&self, table: &Table) -> Result<(), SqlError> {
         let version = self.session.cluster_version;
         if table.durability.is_some() && version < ClusterVersion::V25 {
             return Err(version.unsupported("a table's DURABILITY", ClusterVersion::V25).into());
@@ -48,7 +48,7 @@ impl Binder<'_> {
     /// If `clauses` set the storage or durability of a Redis database: the same change of its pages, which needs no further privilege.
     pub(super) fn alter_redis_pages(
         &self,
-        heads: &TableDef,
+        heads: &Table,
         clauses: &[Clause],
     ) -> Result<Option<Box<TableAlteration>>, SqlError> {
         let is_shared = |clause: &Clause| {
@@ -64,9 +64,9 @@ impl Binder<'_> {
 }
 
 /// Refuses a durability for the pages of a Redis database alone, because commands follow that of its keys.
-pub(super) fn check_pages_follow(table: &TableDef, clauses: &[Clause]) -> Result<(), SqlError> {
+pub(super) fn check_pages_follow(table: &Table, clauses: &[Clause]) -> Result<(), SqlError> {
     refuse([(
-        table.purpose == Purpose::RedisPages
+        table.purpose() == Purpose::RedisPages
             && clauses.iter().any(|clause| matches!(clause, Clause::Option(ast::TableOption::Durability(_)))),
         "DURABILITY for the pages of a Redis database: specify it for `redis.dbN`",
     )])

@@ -8,7 +8,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{
-        ColumnDef, IndexDef, IndexMethod, TableDef,
+        Column, Index, IndexMethod, Table,
         constraint::{Check, CheckState, Constraints, ForeignKey},
     },
     row::collation::Collation,
@@ -52,7 +52,7 @@ pub struct ColumnText<'t> {
     /// Its position among all columns, including the hidden ones.
     pub position: u16,
     /// The column.
-    pub def: &'t ColumnDef,
+    pub def: &'t Column,
     /// Whether `text` has a COLLATE clause.
     pub names_collation: bool,
     /// Its SQL text.
@@ -63,9 +63,9 @@ pub struct ColumnText<'t> {
 #[derive(Debug)]
 pub struct KeyText<'t> {
     /// Its index, or `None` for the primary key.
-    pub index: Option<&'t IndexDef>,
+    pub index: Option<&'t Index>,
     /// Its columns. An expression is a hidden column.
-    pub columns: Vec<&'t ColumnDef>,
+    pub columns: Vec<&'t Column>,
     /// Its SQL text.
     pub text: String,
 }
@@ -90,7 +90,7 @@ pub enum Constraint {
 
 impl<'t> TableText<'t> {
     /// Prints a table with these constraints.
-    pub fn new(table: &'t TableDef, constraints: &Constraints) -> TableText<'t> {
+    pub fn new(table: &'t Table, constraints: &Constraints) -> TableText<'t> {
         let columns = table.shown_columns().map(|(at, _)| ColumnText::new(table, at as u16));
         let primary = (!table.declared_key().is_empty()).then_some(None);
         let keys = primary.into_iter().chain(table.shown_indexes().map(Some));
@@ -122,7 +122,7 @@ impl<'t> TableText<'t> {
 /// The text of SHOW CREATE TABLE, for a table with these constraints whose next AUTO_INCREMENT value is `counter`.
 pub fn create_statement(
     name: &str,
-    table: &TableDef,
+    table: &Table,
     counter: Option<u64>,
     constraints: &Constraints,
 ) -> String {
@@ -144,7 +144,7 @@ pub fn create_statement(
 }
 
 impl<'t> ColumnText<'t> {
-    fn new(table: &'t TableDef, position: u16) -> ColumnText<'t> {
+    fn new(table: &'t Table, position: u16) -> ColumnText<'t> {
         let (column, default) = (table.column(position), table_collation(table));
         let declared = Declared::of(column);
         let mut line = format!("{} {}", quoted(&column.name), escaped(&type_text(column)));
@@ -218,7 +218,7 @@ impl<'t> ColumnText<'t> {
 }
 
 impl<'t> KeyText<'t> {
-    fn new(table: &'t TableDef, index: Option<&'t IndexDef>) -> KeyText<'t> {
+    fn new(table: &'t Table, index: Option<&'t Index>) -> KeyText<'t> {
         let columns = index.map_or(table.declared_key(), |index| &index.columns);
         let text = match index {
             None => format!("PRIMARY KEY {}", key_definition(table, table.primary_index(), columns)),
@@ -232,7 +232,7 @@ impl<'t> KeyText<'t> {
     }
 
     /// Its index, if it is a plain KEY: not unique, FULLTEXT, SPATIAL or VECTOR.
-    pub fn plain_index(&self) -> Option<&'t IndexDef> {
+    pub fn plain_index(&self) -> Option<&'t Index> {
         self.index.filter(|index| !index.is_unique() && search_kind(index.search_method()).is_none())
     }
 
@@ -264,7 +264,7 @@ pub fn check_clause(check: &Check) -> String {
 }
 
 /// The columns of a key and the options of its index, as in `(`a`(10) DESC) USING BTREE`.
-fn key_definition(table: &TableDef, index: Option<&IndexDef>, columns: &[u16]) -> String {
+fn key_definition(table: &Table, index: Option<&Index>, columns: &[u16]) -> String {
     let part = |(position, &at): (usize, &u16)| {
         let (column, part) = (table.column(at), index.map(|index| index.part(position)).unwrap_or_default());
         let prefix = part.prefix.map(|length| format!("({length})")).unwrap_or_default();
@@ -294,7 +294,7 @@ fn key_definition(table: &TableDef, index: Option<&IndexDef>, columns: &[u16]) -
     text
 }
 
-fn options(table: &TableDef) -> String {
+fn options(table: &Table) -> String {
     let (default, is_binary) = (table_collation(table), is_binary_table(table));
     let charset = collation::charset(default);
     let mut options = format!("DEFAULT CHARSET={}", if is_binary { BINARY } else { charset.name });
@@ -312,7 +312,7 @@ fn options(table: &TableDef) -> String {
 }
 
 /// The method and the columns by which a table places its rows, unless that is the default.
-pub(crate) fn placement(table: &TableDef) -> Option<(&'static str, String)> {
+pub(crate) fn placement(table: &Table) -> Option<(&'static str, String)> {
     let is_spread = table.distribution_key.iter().any(|&at| table.column(at).is_spread);
     let columns: Vec<String> =
         table.distribution_key.iter().map(|&at| quoted(&table.column(at).name)).collect();
@@ -320,7 +320,7 @@ pub(crate) fn placement(table: &TableDef) -> Option<(&'static str, String)> {
         .then(|| (if is_spread { "HASH" } else { "KEY" }, columns.join(",")))
 }
 
-fn partitioning(table: &TableDef) -> Option<String> {
+fn partitioning(table: &Table) -> Option<String> {
     match (&table.partitioning, placement(table)) {
         (Some(logical), Some(_)) => Some(logical.clone()),
         (Some(logical), None) => Some(format!("/*!50500 {logical} */")),

@@ -6,7 +6,7 @@ use twofold_expr::{
     expression::{Conversion, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{catalog::ColumnDef, row::collation::Collation};
+use twofold_proto::{catalog::Column, row::collation::Collation};
 use twofold_sql_accounts::account::Identity;
 use twofold_sql_syntax::{
     Syntax, VariableName, ast, parse_in,
@@ -20,11 +20,7 @@ use crate::{
 };
 
 /// The column that a variable with this name and declared type behaves like.
-pub(crate) fn variable_column(
-    name: &str,
-    data_type: &[u8],
-    program: &Program,
-) -> Result<ColumnDef, SqlError> {
+pub(crate) fn variable_column(name: &str, data_type: &[u8], program: &Program) -> Result<Column, SqlError> {
     let data_type = text::split_in(data_type, program.environment.sql_mode)?.concat();
     let parsed = parse_in(
         &format!("CREATE TABLE t ({} {data_type})", twofold_sql_accounts::name::quoted(name)),

@@ -20,10 +20,10 @@ pub(super) fn rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
             .chain([comment.into(), node_group.into(), Datum::Null])
             .collect()
     };
-    let text = schema.def().partitioning.as_deref();
+    let text = schema.partitioning.as_deref();
     let Some(all) = text.and_then(|text| LogicalPartitions::parse(text).ok()) else {
         let mut described: [Datum; 9] = Default::default();
-        if let Some((method, columns)) = placement(schema.def()) {
+        if let Some((method, columns)) = placement(schema.table()) {
             (described[4], described[6]) = (method.into(), Datum::Text(columns));
         }
         return vec![row(described, "")];

@@ -4,7 +4,7 @@ use std::{iter, sync::Arc};
 
 use twofold_expr::{collation, declared::type_text, sql_mode::SqlMode, types::SqlType, value::Datum};
 use twofold_proto::catalog::{
-    ColumnDef, TableDef,
+    Column, Table,
     stored_program::{ProgramKind, StoredProgram},
 };
 use twofold_sql_accounts::{
@@ -34,7 +34,7 @@ fn shows_body(identity: &Identity, stored: &StoredProgram) -> bool {
 
 /// Whether a user may know of a program.
 pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
-    if crate::event::Event::from_stored(stored).is_some() {
+    if stored.kind == ProgramKind::Event {
         return false;
     }
     if let Some(on) = &stored.activation {
@@ -47,7 +47,7 @@ pub fn is_visible(identity: &Identity, stored: &StoredProgram) -> bool {
 }
 
 /// A function's result type as SHOW CREATE writes it.
-pub fn returned_type(column: &ColumnDef) -> String {
+pub fn returned_type(column: &Column) -> String {
     let (mut text, sql_type) = (type_text(column), SqlType::of(column));
     if sql_type.is_text() && sql_type != SqlType::Json {
         let charset = collation::charset(column.collation);
@@ -66,9 +66,8 @@ pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option
 
 /// A program's CREATE statement.
 pub fn create_statement(stored: &StoredProgram) -> String {
-    if let Some(event) = crate::event::Event::from_stored(stored).as_ref().map(crate::event::create_statement)
-    {
-        return event;
+    if let Some(schedule) = &stored.schedule {
+        return crate::event::create_statement(stored, schedule);
     }
     let (user, host, name) =
         (quoted(&stored.definer_user), quoted(&stored.definer_host), quoted(&stored.name));
@@ -120,8 +119,8 @@ pub(crate) fn create_row(stored: &StoredProgram, session: &Session) -> Vec<Datum
 }
 
 /// The nine columns from DATA_TYPE to DTD_IDENTIFIER.
-fn type_columns(column: &ColumnDef) -> Vec<Datum> {
-    let table = TableDef::new("", vec![column.clone()], Vec::new());
+fn type_columns(column: &Column) -> Vec<Datum> {
+    let table = Table::new("", vec![column.clone()], Vec::new());
     defined_column_rows(&TableName::from_catalog(""), &table).concat().drain(7..16).collect()
 }
 
@@ -132,7 +131,7 @@ pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
         .map(Datum::from)
         .to_vec();
     match &program.result {
-        Some(result) => row.extend(type_columns(&result.def)),
+        Some(result) => row.extend(type_columns(&result.column)),
         None => row.extend(iter::once("".into()).chain(iter::repeat_n(Datum::Null, 8))),
     }
     let body = shows_body(&session.identity, stored).then(|| stored.body.as_str().into());
@@ -150,20 +149,20 @@ pub fn routine_row(program: &Program, session: &Session) -> Vec<Datum> {
 /// A routine's rows in PARAMETERS. A function's result comes first.
 pub fn parameter_rows(program: &Program) -> Vec<Vec<Datum>> {
     let stored = &*program.stored;
-    let row = |position: u64, mode: Datum, name: Datum, column: &ColumnDef| {
+    let row = |position: u64, mode: Datum, name: Datum, column: &Column| {
         let mut row = ["def", &stored.database, &stored.name].map(Datum::from).to_vec();
         row.extend([Datum::UInt(position), mode, name].into_iter().chain(type_columns(column)));
         row.push(stored.kind.keyword().into());
         row
     };
-    let result = program.result.iter().map(|result| row(0, Datum::Null, Datum::Null, &result.def));
+    let result = program.result.iter().map(|result| row(0, Datum::Null, Datum::Null, &result.column));
     let parameters = program.parameters.iter().zip(1..).map(|((mode, parameter), position)| {
         let mode = match mode {
             Mode::In => "IN",
             Mode::Out => "OUT",
             Mode::InOut => "INOUT",
         };
-        row(position, mode.into(), parameter.column.name.as_str().into(), &parameter.def)
+        row(position, mode.into(), parameter.column.name.as_str().into(), &parameter.column)
     });
     result.chain(parameters).collect()
 }

@@ -10,7 +10,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::catalog::{
-    ColumnDef,
+    Column,
     schema::Schema,
     stored_program::{ProgramKind, StoredProgram, TriggerEvent},
 };
@@ -121,7 +121,7 @@ impl Compiler {
             literals: Encoding::from_name(&stored.collation)?,
             database_collation,
         };
-        let clock = Variable::new(CLOCK_SLOT, ColumnDef::new("", SqlType::DateTime(0).column_type()), None);
+        let clock = Variable::new(CLOCK_SLOT, Column::new("", SqlType::DateTime(0).column_type()), None);
         let program = Program {
             stored: stored.clone(),
             table,
@@ -160,7 +160,7 @@ impl Compiler {
         };
         for row in [Row::Old, Row::New] {
             let is_writable = row == Row::New && !on.after && on.event != TriggerEvent::Delete;
-            for column in &table.def().columns {
+            for column in &table.columns {
                 let variable =
                     Variable::new(self.program.variables.len(), column.clone(), self.locals.innermost.take());
                 self.add_variable(Variable { row: Some(row), is_writable, ..variable });
@@ -182,7 +182,7 @@ impl Compiler {
         }
         if stored.kind == ProgramKind::Function {
             let column = variable_column(&stored.name, stored.returns.as_bytes(), &self.program)?;
-            let column = ColumnDef { name: format!("{}()", stored.name), ..column };
+            let column = Column { name: format!("{}()", stored.name), ..column };
             let result = Arc::new(Variable::new(self.program.variables.len(), column, None));
             self.program.variables.push(result.clone());
             self.program.result = Some(result);

@@ -84,7 +84,7 @@ impl<'p> Machine<'p> {
     /// Keeps the instants of TIMESTAMP variables, which hold local times. A trigger's rows stay in the zone of their statement.
     pub fn change_time_zone(&mut self, old: &TimeZone, new: &TimeZone) {
         for (value, variable) in self.values.iter_mut().zip(&self.program.variables) {
-            if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, SqlType::of(&variable.def))
+            if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, SqlType::of(&variable.column))
                 && variable.row.is_none()
             {
                 *at = new.local(old.instant(*at));

@@ -193,7 +193,7 @@ impl Compiler {
             if !name.eq_ignore_ascii_case("password") {
                 Session::new(0, Identity::root()).variable(&parts.join("."))?;
             }
-            if name.eq_ignore_ascii_case("autocommit") && self.program.stored.kind != ProgramKind::Procedure {
+            if name.eq_ignore_ascii_case("autocommit") && self.program.stored.kind.is_substatement() {
                 return Err(autocommit_forbidden());
             }
         }
@@ -211,7 +211,7 @@ impl Compiler {
         }
         if named::is_named(&text) {
             named::parse(&text)?;
-            if kind != ProgramKind::Procedure {
+            if kind.is_substatement() {
                 return Err(dynamic_sql_forbidden());
             }
             self.emit(Action::RunNamed(text));
@@ -225,7 +225,7 @@ impl Compiler {
         self.program.audited.extend(number.as_ref().ok().copied().zip(audited));
         let action = number.map_or_else(Action::Fail, Action::Run);
         match kind {
-            ProgramKind::Procedure => {}
+            ProgramKind::Procedure | ProgramKind::Event => {}
             _ if returns_rows => return Err(result_forbidden(kind)),
             _ if COMMITTING.iter().any(begins) && !NOT_COMMITTING.iter().any(begins) => {
                 return Err(commit_forbidden());

@@ -34,7 +34,7 @@ impl Binder<'_> {
                 return Ok(select("NULL"));
             }
         };
-        let value = |(_, column): (usize, &twofold_proto::catalog::ColumnDef)| {
+        let value = |(_, column): (usize, &twofold_proto::catalog::Column)| {
             let name = quoted(&column.name);
             let exact = match SqlType::of(column) {
                 SqlType::Timestamp(_) => format!("UNIX_TIMESTAMP({name})"),
@@ -43,7 +43,7 @@ impl Binder<'_> {
             };
             format!("COALESCE(CRC32({exact}), -1)")
         };
-        let row = schema.def().shown_columns().map(value).collect::<Vec<_>>().join(", ");
+        let row = schema.shown_columns().map(value).collect::<Vec<_>>().join(", ");
         let sum = format!("COALESCE(SUM(CRC32(CONCAT_WS(',', {row}))) % 4294967296, 0)");
         Ok(format!("{} FROM {}.{}", select(&sum), quoted(&name.database), quoted(&name.table)))
     }

@@ -80,7 +80,7 @@ impl<'s> Determined<'s> {
                 let mut unique = schema
                     .indexes
                     .iter()
-                    .filter(|index| index.is_unique() && index.is_public() && !schema.has_prefix(index));
+                    .filter(|index| index.is_unique() && index.is_public() && !index.has_prefix());
                 is_key(&schema.primary_key) || unique.any(|index| is_key(&index.columns))
             }
             // `mariadb-dump` selects ungrouped columns of a view that never has rows.

@@ -9,7 +9,7 @@ use crate::{IndexHints, tree::Source};
 pub(crate) fn index_hints(factor: &ast::Table, source: &Source) -> Result<IndexHints, SqlError> {
     let ast::Table::Named(ast::NamedTable { hints, .. }) = factor else { return Ok(IndexHints::default()) };
     let indexes = source.table().map_or(&[][..], |table| &table.schema.indexes);
-    let is_keyless = source.table().is_some_and(|table| table.schema.def().is_keyless());
+    let is_keyless = source.table().is_some_and(|table| table.schema.is_keyless());
     let position = |name: &String| {
         let found = indexes.iter().position(|index| {
             source.table().is_some_and(|table| table.schema.is_usable(index))

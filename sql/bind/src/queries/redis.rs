@@ -41,7 +41,7 @@ impl Binder<'_> {
 
     /// The rows of a table, with the [column of their expiry times](row_expiry) if it has one and the statement selects it.
     pub(super) fn table_rows(&self, table: BoundTable) -> Result<Rows, SqlError> {
-        let definition = table.schema.def();
+        let definition = table.schema.table();
         if !(row_expiry::is_always_shown(definition) || self.session.is_dumping)
             || !self.parsed.selects_expiry
             || definition.column_index(row_expiry::COLUMN).is_some()

@@ -16,7 +16,7 @@ use twofold_expr::{
     sql_mode::SqlMode,
     types::SqlType,
 };
-use twofold_proto::catalog::{ColumnDef, DeclaredType, sql_view::SqlView};
+use twofold_proto::catalog::{Column, DeclaredType, sql_view::SqlView};
 use twofold_sql_accounts::{
     account::{Account, Grants, LOCALHOST, ROOT},
     name::{TableName, quoted},
@@ -326,7 +326,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The columns of an expanded view, as a table would declare them.
-    pub(crate) fn view_columns(&self, made: &Made) -> Vec<ColumnDef> {
+    pub(crate) fn view_columns(&self, made: &Made) -> Vec<Column> {
         let What::Parts(parts) = &made.what else { return Vec::new() };
         let select = &parts[0].select;
         let column = |(place, (name, sql_type)): (usize, &(String, SqlType))| {
@@ -336,9 +336,9 @@ impl<'a> Binder<'a> {
                 source.and_then(|(source, at)| source.origin(at)).map(|(table, at)| table.schema.column(at));
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let mut column = origin.map_or_else(
-                || ColumnDef {
+                || Column {
                     collation: self.collation(output.derivation),
-                    ..ColumnDef::new("", sql_type.column_type())
+                    ..Column::new("", sql_type.column_type())
                 },
                 bare_copy,
             );
@@ -360,7 +360,7 @@ impl<'a> Binder<'a> {
             if counts || !is_stored && !described.nullable && !sql_type.is_long() && !sql_type.is_temporal() {
                 column.default = self.implied_value(&column).ok();
             }
-            ColumnDef { name: name.clone(), nullable: described.nullable, ..column }
+            Column { name: name.clone(), nullable: described.nullable, ..column }
         };
         made.columns.iter().enumerate().map(column).collect()
     }

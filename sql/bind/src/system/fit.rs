@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
-    catalog::{
-        TableDef,
-        schema::{Index, Schema},
-    },
+    catalog::{Index, Table, schema::Schema},
     error::{Error, ErrorCode},
     ids::{NodeId, TableId},
     message::Report,
@@ -22,7 +19,7 @@ const USABLE_PERCENT: u64 = 94;
 /// [`ErrorCode::TableFull`], with the memory that is needed and the memory that is available.
 pub fn check_room(
     old: &Schema,
-    new: &TableDef,
+    new: &Table,
     evictable: &BTreeSet<TableId>,
     node: NodeId,
     report: &Report,
@@ -36,7 +33,7 @@ pub fn check_room(
     let copies = old.copies.filter(|_| new.copies.is_some());
     let tables: BTreeSet<TableId> = kept
         .iter()
-        .map(|index| old.entry_table_id(index))
+        .map(|index| index.entry_table_id())
         .chain([Some(old.id), old.parts(), copies])
         .flatten()
         .collect();

@@ -43,7 +43,7 @@ pub struct BoundTable {
 impl BoundTable {
     /// The table of this name.
     pub fn new(name: TableName, alias: Option<String>, schema: Arc<Schema>) -> BoundTable {
-        let columns = schema.def().columns.iter().map(Declared::of).collect();
+        let columns = schema.columns.iter().map(Declared::of).collect();
         BoundTable {
             alias: alias.unwrap_or_else(|| name.table.clone()),
             name,

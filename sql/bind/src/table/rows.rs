@@ -15,7 +15,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::Column,
     operation::result::ResultRef,
     row::{
         RowRef, encode_row,
@@ -89,7 +89,7 @@ pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Val
 }
 
 /// Error 1364.
-pub fn missing_default(column: &ColumnDef) -> SqlError {
+pub fn missing_default(column: &Column) -> SqlError {
     SqlError::new(codes::NO_DEFAULT, format!("Field '{}' doesn't have a default value", column.name))
 }
 
@@ -231,8 +231,8 @@ pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)
 
 /// The row's values as expressions know them.
 pub fn datums(table: &BoundTable, values: &[ValueRef<'_>]) -> Vec<Datum> {
-    let columns = table.schema.def().columns.iter().zip(&table.columns);
-    let datum = |(value, (column, declared)): (&ValueRef<'_>, (&ColumnDef, &Declared))| {
+    let columns = table.schema.columns.iter().zip(&table.columns);
+    let datum = |(value, (column, declared)): (&ValueRef<'_>, (&Column, &Declared))| {
         Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
     };
     values.iter().zip(columns).map(datum).collect()

@@ -8,7 +8,7 @@ use twofold_expr::{
     program::RowCheck,
     types::SqlType,
 };
-use twofold_proto::catalog::{Coverage, Purge, TableDef, schema::Schema};
+use twofold_proto::catalog::{Coverage, Purge, Table, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_syntax::{Syntax, ast, logical_partitions::LogicalPartitions, parse, view::parse_query};
 
@@ -43,15 +43,16 @@ pub(super) fn selection_in<'t>(tables: &'t ast::Tables, wanted: &str) -> Option<
 
 /// The partitions of a table, in the form from which conditions are built.
 pub fn partitions_of(table: &Schema) -> Result<Option<LogicalPartitions>, SqlError> {
-    let text = table.def().partitioning.as_deref();
-    text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table.def()))).transpose()
+    let text = table.partitioning.as_deref();
+    text.map(|text| Ok(for_conditions(LogicalPartitions::parse(text)?, table.table()))).transpose()
 }
 
 /// Sets the [`Coverage`] of a definition. The collations of its columns must be final.
-pub fn record_coverage(table: &mut TableDef, session: &Session) -> Result<(), SqlError> {
+pub fn record_coverage(table: &mut Table, session: &Session) -> Result<(), SqlError> {
     let mut coverage = None;
     if table.partitioning.is_some() {
-        let schema = Schema::of(table).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+        let schema =
+            Schema::new(table.clone()).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
         let bound = BoundTable::new(TableName::from_catalog(&table.name), None, Arc::new(schema));
         let condition = Binder::new(&|_| None, session, 0, &parse("DO 0")?).coverage_of(&bound)?;
         coverage = Some(condition.map_or(Coverage::All, |condition| {
@@ -124,7 +125,7 @@ impl Binder<'_> {
     }
 
     fn conditions_of_table(&self, table: &BoundTable, selected: &[String]) -> Result<Vec<Expr>, SqlError> {
-        let purge = table.schema.def().purge.as_ref().map(|purge| &*purge.condition);
+        let purge = table.schema.purge.as_ref().map(|purge| &*purge.condition);
         let visible = match self.session.duty {
             // A purge that has been overtaken must delete nothing.
             Duty::Purge => Some(purge.unwrap_or("FALSE").to_owned()),
@@ -175,7 +176,7 @@ impl Binder<'_> {
         table: &BoundTable,
         view: &TableName,
     ) -> Result<(), SqlError> {
-        if table.schema.def().partitioning.is_some()
+        if table.schema.partitioning.is_some()
             && let Some(view) = self.catalog_view(view)
             && let Syntax::Query(query) = &parse_query(&view.query)?.statement
             && let Some(select) = query.body.first_select()
@@ -189,11 +190,11 @@ impl Binder<'_> {
     /// Makes the statement refuse rows of this table that belong to no partition, or that a purge would delete.
     pub(crate) fn check_coverage(&self, table: &BoundTable) -> Result<(), SqlError> {
         let Some(partitions) = partitions_of(&table.schema)? else { return Ok(()) };
-        if let Some(Purge { condition: purge, .. }) = &table.schema.def().purge {
+        if let Some(Purge { condition: purge, .. }) = &table.schema.purge {
             // Any row could be the duplicate of a hidden one, unless each unique key has the columns of the condition.
             let (schema, mut is_separate) = (&table.schema, true);
             let unique = schema.indexes.iter().filter(|index| index.is_unique()).map(|index| &index.columns);
-            let keys = unique.chain((!schema.def().is_keyless()).then_some(&schema.primary_key));
+            let keys = unique.chain((!schema.is_keyless()).then_some(&schema.primary_key));
             self.on_row(table, purge)?.each_column(&mut |column| {
                 is_separate &= keys.clone().all(|key| key.contains(&(column as u16)))
             });

@@ -11,7 +11,7 @@ use twofold_expr::{
     time_zone::TimeZone,
 };
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, schema::Schema},
+    catalog::{Column, DeclaredType, schema::Schema},
     row::value::{Value, ValueRef},
 };
 use twofold_sql_accounts::name::TableName;
@@ -29,18 +29,18 @@ pub struct RowDefaults {
 impl RowDefaults {
     /// Whether a table has columns that depend on a counter, the clock or an expression.
     pub fn has_automatic(schema: &Schema) -> bool {
-        schema.def().columns.iter().any(|column| column.is_automatic())
+        schema.columns.iter().any(|column| column.is_automatic())
     }
 
     /// Whether it has a default that only SQL's rules apply: that of a key column, or the first member of an ENUM.
     pub fn has_implied(schema: &Schema) -> bool {
-        let is_enum = |column: &ColumnDef| {
+        let is_enum = |column: &Column| {
             !column.nullable
                 && column.default.is_none()
                 && matches!(column.declared_type, DeclaredType::Enum(_))
         };
         schema.primary_key.iter().any(|&at| schema.columns[usize::from(at)].default.is_some())
-            || schema.def().columns.iter().any(is_enum)
+            || schema.columns.iter().any(is_enum)
     }
 
     /// `now` is in microseconds since 1970. The table must not have generated columns.

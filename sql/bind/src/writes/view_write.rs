@@ -10,7 +10,10 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::tree::Expr,
 };
-use twofold_proto::catalog::schema::{Column, ColumnType, Schema, Table};
+use twofold_proto::catalog::{
+    Column, Table,
+    schema::{ColumnType, Schema},
+};
 use twofold_sql_accounts::{
     name::TableName,
     privilege::{Privilege, Privileges},

@@ -34,7 +34,7 @@ fn bind_in<T>(zone: &TimeZone, bind: impl FnOnce(&Binder<'_>) -> Result<T, SqlEr
 impl WriterZones {
     /// `None` if the table has no such column.
     pub fn of(schema: &Schema) -> Option<WriterZones> {
-        if !schema.def().has_stored_generated() {
+        if !schema.has_stored_generated() {
             return None;
         }
         let table = BoundTable::new(TableName::from_catalog(&schema.name), None, Arc::new(schema.clone()));

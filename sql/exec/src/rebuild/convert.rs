@@ -17,7 +17,7 @@ use twofold_expr::{
     value::{Datum, split_number},
 };
 use twofold_proto::{
-    catalog::ColumnDef,
+    catalog::Column,
     row::{collation::Repertoire, value::Value},
 };
 use twofold_sql_bind::tree::BoundTable;
@@ -25,7 +25,7 @@ use twofold_sql_bind::tree::BoundTable;
 /// A column before or after the change.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'s> {
-    column: &'s ColumnDef,
+    column: &'s Column,
     declared: Declared,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The binder finds a column's declaration in its table. A program's variable or result carries its own, in [`Expr::Declared`].
 
-use twofold_proto::catalog::{ColumnDef, DeclaredType};
+use twofold_proto::catalog::{Column, DeclaredType};
 
 use super::{
     Conversion,
@@ -48,7 +48,7 @@ fn column_value(call: &Call<'_>) -> Result<Datum, SqlError> {
     };
     let sql_type =
         SqlType::of_declared(&declared_type).ok_or_else(|| SqlError::not_supported(&declared_type))?;
-    let column = ColumnDef { declared_type, ..ColumnDef::new("(virtual)", sql_type.column_type()) };
+    let column = Column { declared_type, ..Column::new("(virtual)", sql_type.column_type()) };
     let lenient = call.context.within(Vec::new())?;
     lenient.ignore.set(true);
     let value = stored_value(&call.values[0], &column, sql_type, 1, &lenient)?;
@@ -58,7 +58,7 @@ fn column_value(call: &Call<'_>) -> Result<Datum, SqlError> {
 impl Expr {
     /// The value that INSERT IGNORE would give a column, with a TIMESTAMP in local time.
     #[must_use]
-    pub fn as_column(self, column: &ColumnDef) -> Expr {
+    pub fn as_column(self, column: &Column) -> Expr {
         let declared_type =
             Expr::Constant(Datum::Text(column.declared_type.to_string()), SqlType::Text(u32::MAX));
         let value = COLUMN_VALUE.call(vec![self, declared_type]);

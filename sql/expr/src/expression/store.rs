@@ -2,7 +2,7 @@
 
 use serde::de::IgnoredAny;
 use twofold_proto::{
-    catalog::{ColumnDef, DeclaredType, schema::ColumnType},
+    catalog::{Column, DeclaredType, schema::ColumnType},
     row::{collation::Repertoire, value::Value},
 };
 
@@ -29,7 +29,7 @@ use crate::{
 /// 1048, 1264, 1265, 1292, 1366, 1406, 3140 or 3144, by what is wrong.
 pub fn stored_value(
     datum: &Datum,
-    column: &ColumnDef,
+    column: &Column,
     sql_type: SqlType,
     row: usize,
     context: &Context<'_>,
@@ -66,7 +66,7 @@ pub fn stored_value(
 
 /// The value that a column of a recursive common table expression holds after `datum` is stored in it.
 pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>) -> Result<Datum, SqlError> {
-    let column = ColumnDef::new("(recursive)", sql_type.column_type());
+    let column = Column::new("(recursive)", sql_type.column_type());
     match sql_type {
         // The value stays a local time.
         SqlType::Timestamp(digits) => as_stored(datum, SqlType::DateTime(digits), context),
@@ -90,7 +90,7 @@ pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>)
 /// `error` if the statement does not have IGNORE.
 pub fn value_for_missing(
     error: SqlError,
-    column: &ColumnDef,
+    column: &Column,
     sql_type: SqlType,
     context: &Context<'_>,
 ) -> Result<Value, SqlError> {
@@ -107,11 +107,7 @@ pub fn value_for_missing(
 ///
 /// # Errors
 /// 1235 for a date, if the cluster cannot store zero dates yet.
-pub fn implicit_value(
-    column: &ColumnDef,
-    sql_type: SqlType,
-    context: &Context<'_>,
-) -> Result<Value, SqlError> {
+pub fn implicit_value(column: &Column, sql_type: SqlType, context: &Context<'_>) -> Result<Value, SqlError> {
     let implicit = match sql_type {
         _ if sql_type.is_temporal() => return Ok(stored_date(temporal::ZERO, sql_type)),
         SqlType::Enum(_) if context.stores_invalid_members => return Ok(invalid_member(column)),
@@ -124,7 +120,7 @@ pub fn implicit_value(
 }
 
 /// What an ENUM stores for position 0. That is the empty string, unless a member is.
-pub(crate) fn invalid_member(column: &ColumnDef) -> Value {
+pub(crate) fn invalid_member(column: &Column) -> Value {
     let stored = column.invalid_member().and_then(|text| column.column_type.fit(text.to_owned().into()).ok());
     stored.unwrap_or_else(|| String::new().into())
 }
@@ -145,7 +141,7 @@ fn stored_date(at: i64, sql_type: SqlType) -> Value {
 }
 
 struct Target<'a> {
-    column: &'a ColumnDef,
+    column: &'a Column,
     sql_type: SqlType,
     row: usize,
     context: &'a Context<'a>,

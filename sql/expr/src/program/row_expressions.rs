@@ -62,7 +62,7 @@ impl Compiled {
         };
         meter.measure(&expr, &|column, sql_type| position(column, sql_type).map(|_| sql_type.is_string()))?;
         let sql_type = match column {
-            Some(column) => SqlType::of(schema.def().columns.get(usize::from(column))?),
+            Some(column) => SqlType::of(schema.columns.get(usize::from(column))?),
             None => SqlType::Bool,
         };
         if !is_valid(sql_type) || !columns.iter().all(|(_, sql_type)| is_valid(*sql_type)) {

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     row::{
         RowRef,
         collation::Collation,
@@ -58,7 +58,7 @@ pub fn skipping_column(condition: &Expr) -> Option<usize> {
 fn distinct_depth(prepared: &Prepared, schema: &Schema, index: &Index) -> Option<usize> {
     let program = prepared.source();
     let Output::Groups(Grouping { keys, aggregates }) = &program.output else { return None };
-    if !aggregates.is_empty() || !program.joins.is_empty() || schema.has_prefix(index) {
+    if !aggregates.is_empty() || !program.joins.is_empty() || index.has_prefix() {
         return None;
     }
     let depth = |key| {

@@ -12,7 +12,7 @@ mod text;
 mod transform;
 
 use geo::{Coord, CoordsIter, Geometry, LineString, MapCoordsInPlace, Polygon};
-use twofold_proto::catalog::{ColumnDef, GeometryType};
+use twofold_proto::catalog::{Column, GeometryType};
 
 use crate::{
     error::{SqlError, codes},
@@ -63,7 +63,7 @@ fn depth(geometry: &Geometry) -> usize {
 }
 
 /// Checks a value for a spatial column of this kind.
-pub(crate) fn check_stored(bytes: &[u8], column: &ColumnDef, kind: GeometryType) -> Result<(), SqlError> {
+pub(crate) fn check_stored(bytes: &[u8], column: &Column, kind: GeometryType) -> Result<(), SqlError> {
     let shape = Shape::decode(bytes).filter(|shape| {
         let (own, kind) = (kind_of(&shape.geometry), kind as usize);
         kind == 0 || own == kind || kind == 7 && own > 3

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     row::value::Value,
 };
 use twofold_sql_accounts::{

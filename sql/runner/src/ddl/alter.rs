@@ -11,10 +11,10 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Index, Table,
         constraint::Revision,
         redefine::{Redefinition, ViewRename, displaces_data},
-        schema::{Index, Schema, Table},
+        schema::Schema,
     },
     error::{Error, ErrorCode},
     message::CatalogChange,
@@ -161,7 +161,7 @@ impl Runner {
     async fn list_reused_indexes_last(&mut self, name: &TableName, old: &Schema) -> Result<(), SqlError> {
         let schema = self.handle().tables().table(&name.catalog())?.clone();
         let (before, now, mut table) =
-            (&old.constraints().declared, &schema.constraints().declared, schema.def().clone());
+            (&old.constraints().declared, &schema.constraints().declared, schema.table().clone());
         for key in
             now.foreign_keys.iter().filter(|key| before.foreign_keys.iter().all(|old| old.name != key.name))
         {
@@ -177,16 +177,14 @@ impl Runner {
     pub(crate) async fn alter_in_place(
         &mut self,
         old: &Schema,
-        new: TableDef,
+        new: Table,
         constraints: Option<Revision>,
     ) -> Result<(), SqlError> {
-        let stored = new.to_stored();
-        if stored == *old.table() && constraints.as_ref().is_none_or(|revision| revision.old == revision.new)
-        {
+        if new == *old.table() && constraints.as_ref().is_none_or(|revision| revision.old == revision.new) {
             return Ok(());
         }
         let (handle, column) = (self.handle().clone(), new.columns.get(old.columns.len()));
-        let change = Redefinition { old: old.table().clone(), new: stored, constraints };
+        let change = Redefinition { old: old.table().clone(), new: new.clone(), constraints };
         self.redefine(vec![change], Vec::new()).await?;
         // The waits find the table by the name and ID of this schema.
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
@@ -224,7 +222,7 @@ impl Runner {
             }
         }
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
-        if old.indexes.iter().any(|index| old.entry_table_id(index).is_some() && is_dropped(index)) {
+        if old.indexes.iter().any(|index| index.entry_table_id().is_some() && is_dropped(index)) {
             _ = self.patiently(handle.wait_until(&renamed, Awaited::DroppedIndex)).await;
         }
         Ok(())

@@ -16,7 +16,7 @@ use twofold_expr::{
 use twofold_proto::{
     Durability,
     catalog::{
-        IndexDef, TableDef,
+        Index, Table,
         constraint::{Check, CheckState, Constraints, ForeignKey, Revision},
         redefine::Redefinition,
         schema::Schema,
@@ -73,8 +73,7 @@ impl Drop for Undo {
 }
 
 /// The catalog change that creates a table. Without constraints, it is one that every cluster version has.
-pub(crate) fn creation_with(table: &TableDef, constraints: Constraints) -> CatalogChange {
-    let table = table.to_stored();
+pub(crate) fn creation_with(table: Table, constraints: Constraints) -> CatalogChange {
     match constraints.is_empty() {
         true => CatalogChange::CreateTable(table),
         false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
@@ -112,21 +111,21 @@ impl Runner {
     /// The catalog change that creates a table with these constraints.
     pub(crate) fn creation(
         &self,
-        mut table: TableDef,
+        mut table: Table,
         declarations: &[Declaration],
     ) -> Result<CatalogChange, SqlError> {
         if let Some(change) = self.creation_among_neighbors(table.clone(), declarations) {
             return Ok(change);
         }
         let constraints = self.in_constraint_scope(|scope| scope.declare_for(&mut table, declarations))?;
-        Ok(creation_with(&table, constraints))
+        Ok(creation_with(table, constraints))
     }
 
     /// The same, looking only at the table's parents and children. Returns `None` if the constraints may be invalid; all tables then
     /// decide which error comes first.
     fn creation_among_neighbors(
         &self,
-        mut table: TableDef,
+        mut table: Table,
         declarations: &[Declaration],
     ) -> Option<CatalogChange> {
         let (tables, database) = (self.handle().tables(), TableName::from_catalog(&table.name).database);
@@ -156,7 +155,7 @@ impl Runner {
         };
         let is_any_taken = constraints.checks.iter().any(|check| is_taken(&check.name))
             || constraints.foreign_keys.iter().any(|key| is_taken(&key.name));
-        (!is_any_taken).then(|| creation_with(&table, constraints))
+        (!is_any_taken).then(|| creation_with(table, constraints))
     }
 
     /// Refuses renames that would give two constraints of one kind in a database the same name.
@@ -215,13 +214,11 @@ impl Runner {
     pub(crate) async fn add_constraints(
         &mut self,
         old: &Schema,
-        mut new: TableDef,
+        mut new: Table,
         wanted: Constraints,
     ) -> Result<(), SqlError> {
-        let drop = |index: &IndexDef| CatalogChange::DropIndex {
-            table: old.name.clone(),
-            index: index.name.clone(),
-        };
+        let drop =
+            |index: &Index| CatalogChange::DropIndex { table: old.name.clone(), index: index.name.clone() };
         let changes = new.added_indexes().map(drop).collect();
         let index = new.added_indexes().next().map(|index| index.name.clone());
         let mut lease = None;
@@ -261,7 +258,7 @@ impl Runner {
     pub(crate) async fn drop_redundant_indexes(&mut self, name: &TableName) -> Result<(), SqlError> {
         loop {
             let schema = self.handle().tables().table(&name.catalog())?.clone();
-            let Some(index) = constraint::replaceable_index(schema.def(), &schema.constraints().declared)
+            let Some(index) = constraint::replaceable_index(schema.table(), &schema.constraints().declared)
             else {
                 return Ok(());
             };
@@ -284,8 +281,8 @@ impl Runner {
             new: new.clone(),
         };
         let publish = |old: &Constraints| match handle.tables().with_id(table.id) {
-            Some(now) if now.def().pending_index.is_some() => {
-                settlement(now, now.def().clone(), old, wanted.clone())
+            Some(now) if now.pending_index.is_some() => {
+                settlement(now, now.table().clone(), old, wanted.clone())
             }
             _ => replace(old, &wanted),
         };
@@ -387,21 +384,21 @@ impl Runner {
 }
 
 /// The change to the definition `new`, in which no index is pending, and from the `staged` constraints to the `wanted` ones.
-fn settlement(table: &Schema, mut new: TableDef, staged: &Constraints, wanted: Constraints) -> CatalogChange {
+fn settlement(table: &Schema, mut new: Table, staged: &Constraints, wanted: Constraints) -> CatalogChange {
     new.pending_index = None;
     let constraints = Some(Revision { old: staged.clone(), new: wanted, renamed_columns: Vec::new() });
     CatalogChange::Redefine {
-        tables: vec![Redefinition { old: table.table().clone(), new: new.to_stored(), constraints }],
+        tables: vec![Redefinition { old: table.table().clone(), new, constraints }],
         views: Vec::new(),
     }
 }
 
 /// If a table has a pending index, the change that removes it and the unpublished constraints.
 fn without_pending_index(table: &Schema) -> Option<CatalogChange> {
-    let (name, staged) = (table.def().pending_index.as_ref()?, &table.constraints().declared);
-    let (mut new, kept) = (table.def().clone(), published(staged));
+    let (name, staged) = (table.pending_index.as_ref()?, &table.constraints().declared);
+    let (mut new, kept) = (table.table().clone(), published(staged));
     // Another statement may have come to rely on it.
-    let is_needed = |index: &IndexDef| {
+    let is_needed = |index: &Index| {
         let columns = index.columns.iter().map(|&at| &table.columns[usize::from(at)].name);
         kept.foreign_keys.iter().any(|key| columns.clone().take(key.columns.len()).eq(&key.columns))
     };
@@ -414,7 +411,7 @@ pub(crate) async fn sweep_constraints(handle: &Handle) {
     let catalog = handle.tables();
     for table in catalog.schemas() {
         let staged = &table.constraints().declared;
-        if !constraint::has_unpublished(staged) && table.def().pending_index.is_none()
+        if !constraint::has_unpublished(staged) && table.pending_index.is_none()
             || OwnerLease::is_held(handle, table.id.0.into()).await != Ok(false)
         {
             continue;

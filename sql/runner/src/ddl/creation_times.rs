@@ -9,7 +9,10 @@ use twofold_cluster_client::{
     tables::{CREATION_TIMES_TABLE, Tables},
 };
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     ids::TableId,
     message::CatalogChange,
     operation::{Columns, Operation, OperationKind},
@@ -76,7 +79,7 @@ impl Runner {
             return Some(times);
         }
         let schema =
-            Schema::new(handle.tables().definitions().table(CREATION_TIMES_TABLE)?.stored.clone()).ok()?;
+            Schema::new(handle.tables().definitions().table(CREATION_TIMES_TABLE)?.table.clone()).ok()?;
         let operation = |table: &TableId| {
             let (key, body) =
                 encode_row(&schema, &[ValueRef::UInt(table.0.into()), ValueRef::Int(handle.wall_clock())])

@@ -17,10 +17,10 @@ use twofold_expr::{
 use twofold_proto::{
     Durability,
     catalog::{
-        ColumnDef, Purpose, TableDef,
+        Column, Purpose, Table,
         delta::CatalogDelta,
         mysql_replication::DATABASES_TABLE as DATABASES,
-        schema::{Column, ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
         stored_program::ProgramChange,
     },
     error::{Error, ErrorCode},
@@ -105,7 +105,7 @@ async fn create(handle: &Handle, table: Table) -> Result<(), Error> {
 
 /// Changes the catalog, and waits until all know of it here.
 pub(crate) async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
-    match handle.submit(Request::Change(change)).await {
+    match handle.submit(Request::Change(change.into())).await {
         Answer::Catalog(version) => {
             handle.wait_for(version).await;
             Ok(())
@@ -426,7 +426,7 @@ impl Runner {
             Define::CreateTable { table, if_not_exists, inherits, counts_from, constraints } => {
                 let name = TableName::from_catalog(&table.name);
                 check_database(&handle, &name.database).await?;
-                let mut new = TableDef::from_stored(table);
+                let mut new = Table::clone(table);
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
                 settle_default(&mut new, of_database);
                 check_partition_values(&new, &self.session)?;
@@ -514,7 +514,7 @@ impl Runner {
     pub(crate) async fn inherit(
         &self,
         database: &str,
-        columns: &mut [ColumnDef],
+        columns: &mut [Column],
         inherits: &[u16],
     ) -> Result<Collation, SqlError> {
         let collation = database_collation(self.handle(), database).await?;

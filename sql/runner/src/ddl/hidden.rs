@@ -14,7 +14,7 @@ use std::{
 use twofold_expr::error::SqlError;
 use twofold_proto::{
     catalog::{
-        Purpose, TableDef, constraint::Constraints, hidden::hidden_name, mysql_replication::UNLOGGED_NUMBERS,
+        Purpose, Table, constraint::Constraints, hidden::hidden_name, mysql_replication::UNLOGGED_NUMBERS,
         replication::STANDBY_OWNER, schema::Schema,
     },
     error::{Error, ErrorCode},
@@ -90,13 +90,13 @@ impl Runner {
     /// Creates a table under a hidden name, in the database of `table.name`.
     pub(crate) async fn create_hidden(
         &mut self,
-        table: TableDef,
+        table: Table,
         constraints: Constraints,
         is_logged: bool,
     ) -> Result<HiddenTable, SqlError> {
         let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database, is_logged).await?;
-        let table = TableDef { name: hidden.name.catalog(), ..table };
-        changed(self.handle(), super::constraints::creation_with(&table, constraints)).await?;
+        let table = Table { name: hidden.name.catalog(), ..table };
+        changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
         Ok(hidden)
     }
 
@@ -130,7 +130,7 @@ pub(crate) async fn sweep_hidden_tables(thread: Rc<Thread>) {
         let mut by_owner: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let tables = thread.handle.tables();
         for table in tables.hidden_names().flat_map(|name| tables.table(name)) {
-            if let Some(owner) = table.def().purpose.owner() {
+            if let Some(owner) = table.purpose.owner() {
                 by_owner.entry(owner).or_default().push(table.name.clone());
             }
         }

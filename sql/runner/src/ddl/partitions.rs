@@ -12,10 +12,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{
-        Purge, TableDef,
-        schema::{Schema, Table},
-    },
+    catalog::{Purge, Table, schema::Schema},
     error::{Error, ErrorCode},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
@@ -39,7 +36,7 @@ pub(crate) fn qualified(name: &TableName) -> String {
 /// The tables of a statement that had an unfinished purge when it was bound.
 pub(crate) fn purged_tables(statement: &Compiled) -> impl Iterator<Item = &Arc<Schema>> {
     let tables = statement.origin().into_iter().flat_map(|origin| &origin.tables);
-    tables.filter(|table| table.def().purge.is_some())
+    tables.filter(|table| table.purge.is_some())
 }
 
 impl Runner {
@@ -64,7 +61,7 @@ impl Runner {
             }
             PartitionWork::DeleteAll
                 if !alteration.old.constraints().is_referenced()
-                    && alteration.new.to_stored() == *alteration.old.table() =>
+                    && alteration.new == *alteration.old.table() =>
             {
                 self.await_large_values(&alteration.old).await?;
                 return self.truncate(&alteration.name).await;
@@ -146,7 +143,7 @@ impl Runner {
         // The catalog version makes the text unique, so that a late purge cannot end a later one.
         let (mut marked, version) = (alteration.clone(), self.version().number);
         let former_partitioning =
-            old.def().partitioning.clone().filter(|former| marked.new.partitioning.as_ref() != Some(former));
+            old.partitioning.clone().filter(|former| marked.new.partitioning.as_ref() != Some(former));
         let purge =
             Purge { condition: format!("{condition} /* {version} */"), former_partitioning, ..purge.clone() };
         marked.new.purge = Some(purge);
@@ -202,7 +199,7 @@ impl Runner {
     ) -> Result<(), Stop> {
         let (schema, restart) =
             (self.handle().tables().table(&name.catalog())?.clone(), self.handle().system_restart());
-        let Some(purge) = &schema.def().purge else { return Ok(()) };
+        let Some(purge) = &schema.purge else { return Ok(()) };
         (self.session.duty, self.session.is_replica) = (Duty::Purge, schema.is_link_target());
         // A row that got a child after the statement had lost its lock stays.
         let verb = if self.prepare_foreign_keys(&schema, purge).await? { "DELETE IGNORE" } else { "DELETE" };
@@ -211,7 +208,7 @@ impl Runner {
         if self.await_durability().await?.is_none_or(|epoch| epoch.restart() != restart) {
             return Err(Error::new(ErrorCode::Timeout, "the cluster restarted during the purge").into());
         }
-        let purged = TableDef { purge: None, ..schema.def().clone() };
+        let purged = Table { purge: None, ..schema.table().clone() };
         Ok(self.alter_in_place(&schema, purged, None).await?)
     }
 
@@ -250,7 +247,6 @@ impl Runner {
             .into());
         }
         let stored = schema
-            .def()
             .shown_columns()
             .filter(|(_, column)| column.generated.as_ref().is_none_or(|it| it.is_stored));
         let columns = stored.map(|(_, column)| quoted(&column.name)).collect::<Vec<_>>().join(",");
@@ -285,7 +281,7 @@ fn is_one_step(alteration: &TableAlteration) -> Result<bool, SqlError> {
 /// Whether a query of the old table can check the new partitions. Otherwise a rebuild checks each row.
 fn is_checked_in_place(alteration: &TableAlteration) -> Result<bool, SqlError> {
     let old = &alteration.old;
-    let keeps_layout = |new: Table| (&new.columns, &new.indexes) == (&old.columns, &old.indexes);
-    Ok(matches!(alteration.choose_method()?, AlterMethod::InPlace(new) if keeps_layout(new.to_stored()))
+    let keeps_layout = |new: &Table| (&new.columns, &new.indexes) == (&old.columns, &old.indexes);
+    Ok(matches!(alteration.choose_method()?, AlterMethod::InPlace(new) if keeps_layout(&new))
         && !alteration.adds_constraints())
 }

@@ -10,7 +10,7 @@ use twofold_expr::{
 };
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Table,
         constraint::{Constraints, Revision},
         redefine::Redefinition,
         schema::Schema,
@@ -47,7 +47,7 @@ const ATTEMPTS: u32 = 4;
 /// A new definition for a table whose stored rows do not fit it.
 pub(crate) struct Rebuild {
     pub old: Arc<Schema>,
-    pub new: TableDef,
+    pub new: Table,
     /// Columns of `new`, each with the column of `old` that has its values.
     pub copied: Vec<(u16, u16)>,
     /// Whether writers wait throughout.
@@ -82,7 +82,7 @@ impl Runner {
             let is_logged = self.must_log_rows(&rebuild, context);
             let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone(), is_logged).await?;
             let shadow = hidden.schema()?;
-            if !shadow.def().is_logged() && rebuild.old.def().is_logged() {
+            if !shadow.is_logged() && rebuild.old.is_logged() {
                 self.note_rebuild(&rebuild, &shadow).await?;
             }
             let result = self.fill_and_swap(&rebuild, &shadow, context).await;
@@ -112,7 +112,7 @@ impl Runner {
     }
 
     /// Refuses a copy that would fill the memory, because other sessions' writes would fail too.
-    pub(super) async fn check_memory(&self, old: &Schema, new: &TableDef) -> Result<(), Error> {
+    pub(super) async fn check_memory(&self, old: &Schema, new: &Table) -> Result<(), Error> {
         let mut reports = BTreeMap::<_, Report>::new();
         for subject in [Subject::Worker, Subject::Fragments(PartitionId(0)), Subject::DiskTables] {
             // Without the reports, the copy itself finds out.
@@ -122,7 +122,7 @@ impl Runner {
             }
         }
         let tables = self.handle().tables();
-        let pages = |cache: &Schema| Some(tables.table(&cache.def().redis_pages()?).ok()?.id);
+        let pages = |cache: &Schema| Some(tables.table(&cache.redis_pages()?).ok()?.id);
         let caches = tables.names().flat_map(|name| tables.table(name)).filter(|table| table.is_cache());
         let evictable = caches.flat_map(|cache| [Some(cache.id), pages(cache)]).flatten().collect();
         reports.iter().try_for_each(|(worker, report)| check_room(old, new, &evictable, worker.node, report))

@@ -7,11 +7,7 @@ use twofold_expr::{
     expression::{Context, Level},
     value::Datum,
 };
-use twofold_proto::{
-    catalog::{TableDef, sql_view::SqlView},
-    error::ErrorCode,
-    message::CatalogChange,
-};
+use twofold_proto::{catalog::sql_view::SqlView, error::ErrorCode, message::CatalogChange};
 use twofold_sql_accounts::{
     account::{Account, Grants},
     name::{TableName, quoted},
@@ -244,7 +240,7 @@ impl Runner {
     async fn view_column_rows(&mut self, name: &TableName) -> Result<Vec<Vec<Datum>>, SqlError> {
         Ok(match self.probe("DESCRIBE", name).await?.as_deref().map(|compiled| &**compiled) {
             Some(Statement::Show(show)) if let Show::DescribeView(columns, ..) = &**show => {
-                information::defined_column_rows(name, &TableDef::from_stored(columns))
+                information::defined_column_rows(name, columns)
             }
             // As in MySQL, an invalid view has no columns.
             _ => Vec::new(),

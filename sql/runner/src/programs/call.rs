@@ -123,7 +123,7 @@ impl Runner {
             let value = machine.take(parameter.slot);
             match receiver {
                 Receiver::User(name) => {
-                    self.set_user(name, parameter.for_user_variable(value), parameter.def.collation)?
+                    self.set_user(name, parameter.for_user_variable(value), parameter.column.collation)?
                 }
                 Receiver::Local(slot) => {
                     assigned.push((*slot, value));
@@ -132,7 +132,7 @@ impl Runner {
                 Receiver::Placeholder(index) => {
                     let mut column = ResultColumn::computed(&parameter.column.name, parameter.value_type());
                     column.details.collation =
-                        parameter.sql_type.is_text().then_some(parameter.def.collation);
+                        parameter.sql_type.is_text().then_some(parameter.column.collation);
                     outputs.push((*index, column, value));
                 }
             }

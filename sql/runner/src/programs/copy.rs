@@ -7,7 +7,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{catalog::ColumnDef, row::collation::Repertoire};
+use twofold_proto::{catalog::Column, row::collation::Repertoire};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::Binder;
 use twofold_sql_syntax::{parse, program::variable::Variable};
@@ -26,14 +26,13 @@ pub(super) fn as_variable(result: &ResultColumn, handle: &Handle) -> Variable {
             tables
                 .table(&name.catalog())
                 .ok()?
-                .def()
                 .columns
                 .iter()
                 .find(|column| column.name == origin.column)
                 .cloned()
         });
     let column = stored.unwrap_or_else(|| {
-        let mut column = ColumnDef::new("", result.sql_type.column_type());
+        let mut column = Column::new("", result.sql_type.column_type());
         if result.details.format != NumberFormat::default() {
             let declared = Declared {
                 sql_type: result.sql_type,
@@ -42,7 +41,7 @@ pub(super) fn as_variable(result: &ResultColumn, handle: &Handle) -> Variable {
             };
             column.declared_type = declared.declared_type(Vec::new());
         }
-        ColumnDef { collation: result.details.collation.unwrap_or(column.collation), ..column }
+        Column { collation: result.details.collation.unwrap_or(column.collation), ..column }
     });
     Variable::of_type(column, result.sql_type)
 }
@@ -53,7 +52,9 @@ fn is_plain(from: &Variable, to: SqlType) -> bool {
         same if same == to => true,
         SqlType::Enum(_) => to.is_text() && to != SqlType::Json,
         SqlType::Json => false,
-        of if of.is_string() => to != SqlType::Json && from.def.collation.repertoire() != Repertoire::Latin1,
+        of if of.is_string() => {
+            to != SqlType::Json && from.column.collation.repertoire() != Repertoire::Latin1
+        }
         of if of.is_number() => to.is_number(),
         _ => false,
     }

@@ -100,7 +100,7 @@ impl Runner {
             .refusals()
             .for_each(|refusal| context.warnings.borrow_mut().push(Level::Warning, refusal.clone()));
         if let Some(result) = &program.result {
-            stored.returns = programs::returned_type(&result.def);
+            stored.returns = programs::returned_type(&result.column);
         }
         let definer = programs::definer(&stored);
         if self.definer_grants(&definer).await?.is_none() {

@@ -98,7 +98,7 @@ impl Runner {
             (other.kind, &other.name, &other.database) == (stored.kind, &stored.name, &stored.database)
         };
         let running = frames.iter().filter(is_same).count() as u64;
-        if running > 0 && stored.kind != ProgramKind::Procedure {
+        if running > 0 && stored.kind.is_substatement() {
             return Err(SqlError::new(
                 codes::RECURSION_FORBIDDEN,
                 "Recursive stored functions and triggers are not allowed.",
@@ -148,7 +148,7 @@ impl Runner {
             });
         }
         let (session, programs) = (&mut self.session, &mut self.programs);
-        let caller = (stored.kind != ProgramKind::Procedure).then(|| Caller {
+        let caller = stored.kind.is_substatement().then(|| Caller {
             last_insert_id: session.last_insert_id,
             found_rows: session.found_rows,
             row_count: session.row_count,

@@ -59,7 +59,8 @@ struct ByKey<'s> {
 fn is_assignable(variable: &Variable) -> bool {
     is_variable_type(variable.sql_type)
         && variable.column.column_type == variable.sql_type.column_type()
-        && (variable.sql_type.is_integer() || Declared::of(&variable.def).format == NumberFormat::default())
+        && (variable.sql_type.is_integer()
+            || Declared::of(&variable.column).format == NumberFormat::default())
 }
 
 fn has_columns(expr: &Expr) -> bool {
@@ -116,10 +117,10 @@ impl Translator<'_> {
         };
         let instructions = self.program.instructions.iter().enumerate();
         let variable = |variable: &Variable| match variable.value_type() {
-            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.def.collation),
-            sql_type if is_variable_type(sql_type) => (sql_type, variable.def.collation),
+            _ if variable.slot == CLOCK_SLOT => (SqlType::DateTime(0), variable.column.collation),
+            sql_type if is_variable_type(sql_type) => (sql_type, variable.column.collation),
             // No expression reads or assigns it.
-            _ => (SqlType::Blob(u32::MAX), variable.def.collation),
+            _ => (SqlType::Blob(u32::MAX), variable.column.collation),
         };
         Procedure {
             instructions: instructions

@@ -5,19 +5,21 @@ use std::{collections::BTreeMap, io, rc::Rc, sync::Arc, time::Duration};
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::{error::SqlError, value::Datum};
 use twofold_proto::catalog::{
-    schema::{Column, ColumnType, Index, Table},
-    stored_program::{ProgramChange, ProgramKey, ProgramKind, StoredProgram},
+    Column, Index, Table,
+    schema::ColumnType,
+    stored_program::{ProgramChange, ProgramKey, ProgramKind, Schedule, StoredProgram},
 };
 use twofold_sql_accounts::{
     account::{Account, LOCALHOST},
-    name::{TableName, quoted},
+    name::TableName,
     privilege::Privilege,
 };
 use twofold_sql_bind::{
     PRIMARY,
-    event::{self, Event, SECOND, Schedule},
+    event::{self, SECOND},
+    tree::{Call, Statement},
 };
-use twofold_sql_exec::Pending;
+use twofold_sql_exec::{Pending, statement::Compiled};
 use twofold_sql_wire::result::ResultColumn;
 
 use crate::{Outcome, Output, Runner, Severity, Source, Stop, Thread, Writer, ddl::define};
@@ -42,6 +44,11 @@ fn runs_table() -> Table {
     Table { indexes: vec![Index::new(PRIMARY, Vec::new())], ..Table::new(RUNS, columns, vec![0, 1]) }
 }
 
+/// An event's name in [`RUNS`]. Release 0.1.3 appends this space, and its nodes compete for the same runs during an upgrade.
+fn run_name(event: &StoredProgram) -> String {
+    format!("{} ", event.name)
+}
+
 struct Scheduled {
     program: Arc<StoredProgram>,
     schedule: Schedule,
@@ -62,9 +69,7 @@ impl Events {
     pub fn follow(&mut self, catalog: &Tables) {
         let mut known = std::mem::take(&mut self.0);
         for program in catalog.programs() {
-            let Some(Event { schedule: schedule @ Schedule { is_enabled: true, .. }, .. }) =
-                Event::from_stored(program)
-            else {
+            let Some(schedule) = program.schedule.clone().filter(|schedule| schedule.is_enabled) else {
                 continue;
             };
             // The source of a standby or of a replication link runs the event.
@@ -95,7 +100,7 @@ impl Events {
     pub fn start_due(&mut self, thread: &Rc<Thread>) {
         let now = thread.handle.wall_clock();
         for event in self.0.values_mut().filter(|event| Rc::strong_count(&event.running) <= OVERLAP_MAX) {
-            let due = event.schedule.latest_run(now).filter(|due| *due > event.seen);
+            let due = event::latest_run(&event.schedule, now).filter(|due| *due > event.seen);
             let is_last = event.schedule.is_over(now) && !std::mem::replace(&mut event.is_ended, true);
             if due.is_none() && !is_last {
                 continue;
@@ -114,12 +119,12 @@ impl Events {
                     None => due,
                 };
                 if let Err(Stop::Failed(error)) = runner.run_event(&program, schedule, due, is_last).await {
-                    let name = Event::from_stored(&program).map_or("", |event| event.name);
                     runner.handle().log(
                         Severity::Warning,
                         format_args!(
-                            "event {}.{name} has failed with error {}",
+                            "event {}.{} has failed with error {}",
                             program.database,
+                            program.name,
                             error.summary()
                         ),
                     );
@@ -181,8 +186,7 @@ impl Runner {
             let disabled = Schedule { is_enabled: false, ..schedule };
             let change = match disabled.is_preserved {
                 true => {
-                    let mut new = program.clone();
-                    disabled.store_in(&mut new);
+                    let new = StoredProgram { schedule: Some(disabled), ..program.clone() };
                     ProgramChange::Replace { old: Box::new(program.clone()), new }
                 }
                 false => ProgramChange::Drop(program.key()),
@@ -203,14 +207,15 @@ impl Runner {
         self.session.identity.said = Account::new("event_scheduler", LOCALHOST);
         self.discarding("SET time_zone = ?, durability = DEFAULT", &[schedule.time_zone.as_str().into()])
             .await?;
-        let call = format!("CALL {}.{}", quoted(&program.database), quoted(&program.name));
-        self.discarding(&call, &[]).await.map(drop)
+        let call = Call { key: program.key(), arguments: Statement::Set(Vec::new()), receivers: Vec::new() };
+        let call = Compiled::from(Statement::Call(Box::new(call)));
+        Box::pin(self.run(&call, &[], &mut Output::new(&mut Discarded))).await.map(drop)
     }
 
     /// Whether this node is the first to claim a run.
     async fn claim(&mut self, program: &StoredProgram, due: i64) -> Result<bool, Stop> {
         define::ensure(self.handle(), runs_table).await?;
-        let claim = [program.database.as_str().into(), program.name.as_str().into(), Datum::Int(due)];
+        let claim = [program.database.as_str().into(), Datum::Text(run_name(program)), Datum::Int(due)];
         for _ in 1..CLAIM_ATTEMPTS {
             match self.discarding(CLAIM, &claim).await {
                 Err(Stop::Failed(_)) => self.handle().sleep(super::TICK).await,
@@ -225,7 +230,8 @@ impl Runner {
         let before = Datum::Int(self.handle().wall_clock() - ENDING_DELAY.as_micros() as i64);
         for row in self.on_ours("SELECT db, name, due FROM mysql.event_runs WHERE due < ?", &[before]).await?
         {
-            let key = ProgramKey::new(ProgramKind::Procedure, &row[0].text(), &row[1].text());
+            let key =
+                ProgramKey::new(ProgramKind::Event, &row[0].text(), row[1].text().trim_end_matches(' '));
             if self.handle().tables().program(&key).is_none() {
                 self.discarding("DELETE FROM mysql.event_runs WHERE db = ? AND name = ? AND due = ?", &row)
                     .await?;
@@ -249,15 +255,17 @@ impl Runner {
         }
         let grants = &self.session.identity.grants;
         let row = |program: &Arc<StoredProgram>| {
-            let event = Event::from_stored(program)
+            let schedule = program
+                .schedule
+                .as_ref()
                 .filter(|_| grants.on_database(&program.database).contains(Privilege::Event))?;
             let last = runs
-                .get(&(program.database.clone(), program.name.clone()))
+                .get(&(program.database.clone(), run_name(program)))
                 .copied()
                 .flatten()
                 .map(|due| due as i64);
             // An earlier event may have had its name.
-            Some(event::information_row(&event, last.filter(|due| due + SECOND > program.created)))
+            Some(event::information_row(program, schedule, last.filter(|due| due + SECOND > program.created)))
         };
         Ok(catalog.programs().filter_map(row).collect())
     }

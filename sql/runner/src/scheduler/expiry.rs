@@ -21,7 +21,7 @@ impl Runner {
     pub(super) async fn delete_expired(&mut self, schema: &Schema, expiry: &str) -> Result<(), Stop> {
         let (table, expiry, zone) =
             (TableName::from_catalog(&schema.name), Expiry::parse(expiry)?, self.global_zone());
-        let is_timestamp = schema.def().columns.iter().any(|column| {
+        let is_timestamp = schema.columns.iter().any(|column| {
             column.name.eq_ignore_ascii_case(&expiry.column)
                 && matches!(SqlType::of(column), SqlType::Timestamp(_))
         });

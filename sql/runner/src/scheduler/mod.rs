@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 type Due = Rc<Cell<Option<Time>>>;
 
 fn needs_upkeep(schema: &Schema) -> bool {
-    let options = &schema.def();
+    let options = &schema.table();
     let has_work = options.expiry.is_some()
         || options.purge.is_some()
         || vectors::vector_indexes(schema).next().is_some();
@@ -91,14 +91,14 @@ async fn keep_up(thread: Rc<Thread>, schema: Arc<Schema>, due: Due) {
 
 impl Runner {
     async fn upkeep(&mut self, schema: &Arc<Schema>) -> Result<(), Stop> {
-        if schema.def().purge.is_some() {
+        if schema.purge.is_some() {
             // The lock only avoids duplicate work, and cannot be taken while memory is full.
             if !self.lock_upkeep(schema, 0).await.unwrap_or(true) {
                 return Ok(());
             }
             return self.assistant().purge(&TableName::from_catalog(&schema.name), &|| Ok(())).await;
         }
-        let expiry = schema.def().expiry.as_ref().filter(|_| !is_replica(schema));
+        let expiry = schema.expiry.as_ref().filter(|_| !is_replica(schema));
         let is_outgrown = self.has_outgrown_centroids(schema).await?;
         if (expiry.is_some() || is_outgrown) && self.lock_upkeep(schema, 0).await? {
             if let Some(expiry) = expiry {

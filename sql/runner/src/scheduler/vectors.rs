@@ -13,7 +13,7 @@ use twofold_expr::{
     types::SqlType,
 };
 use twofold_proto::{
-    catalog::{IndexDef, IndexRole, schema::Schema},
+    catalog::{Index, IndexRole, schema::Schema},
     ids::IndexId,
     search::{
         Method, SearchIndex,
@@ -26,9 +26,9 @@ use crate::Runner;
 
 /// The vector indexes of a table that queries know.
 pub(super) fn vector_indexes(schema: &Schema) -> impl Iterator<Item = &SearchIndex> {
-    let is_public = |index: &IndexDef| index.is_public() && index.role != IndexRole::Replacement;
+    let is_public = |index: &Index| index.is_public() && index.role != IndexRole::Replacement;
     let all = schema.search_indexes().iter().filter(|index| index.centroids().is_some());
-    all.filter(move |index| schema.def().index(index.id).is_some_and(is_public))
+    all.filter(move |index| schema.index(index.id).is_some_and(is_public))
 }
 
 impl Runner {
@@ -132,10 +132,10 @@ impl Runner {
         old_generation: u32,
     ) -> Result<(), SqlError> {
         let old = self.handle().tables().table(table)?.clone();
-        let (Some(index), Method::Vector { generation, .. }) = (old.def().index(id), method) else {
+        let (Some(index), Method::Vector { generation, .. }) = (old.index(id), method) else {
             return Ok(());
         };
-        let (mut new, replacement) = (old.def().clone(), index.replacing(method));
+        let (mut new, replacement) = (old.table().clone(), index.replacing(method));
         let name = replacement.name.clone();
         if let Some(abandoned) = new.index_named(&name)
             && let Some(Method::Vector { generation, .. }) = new.indexes.remove(abandoned).search_method()
@@ -147,11 +147,11 @@ impl Runner {
         self.alter_in_place(&old, new, None).await?;
 
         let old = self.handle().tables().table(table)?.clone();
-        let mut new = old.def().clone();
+        let mut new = old.table().clone();
         let Some(replaced) = new.indexes.iter().position(|index| index.id == id) else { return Ok(()) };
         let replaced = new.indexes.remove(replaced);
         let Some(built) = new.index_named(&name) else { return Ok(()) };
-        new.indexes[built].rename(replaced.index.name);
+        new.indexes[built].rename(replaced.name);
         new.centroids.remove(&old_generation);
         self.alter_in_place(&old, new, None).await
     }

@@ -15,10 +15,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::{
-    catalog::{TableDef, schema::Schema},
-    row::collation::Collation,
-};
+use twofold_proto::{catalog::schema::Schema, row::collation::Collation};
 use twofold_sql_accounts::{
     name::{TableName, quoted},
     privilege::Privilege,
@@ -164,10 +161,7 @@ impl Runner {
                 column_rows(rows, pattern, *full)
             }
             Show::DescribeView(table, pattern, full) => {
-                let mut rows = information::defined_column_rows(
-                    &TableName::from_catalog(&table.name),
-                    &TableDef::from_stored(table),
-                );
+                let mut rows = information::defined_column_rows(&TableName::from_catalog(&table.name), table);
                 restrict_columns(&mut rows, &self.session.identity.grants);
                 column_rows(rows, pattern, *full)
             }
@@ -187,7 +181,7 @@ impl Runner {
                 let counters = counters::next_ids(self.handle(), [&*schema]).await?;
                 let mut text = create_statement(
                     &name.table,
-                    schema.def(),
+                    schema.table(),
                     counters.get(&schema.id).copied(),
                     &schema.constraints().declared,
                 );

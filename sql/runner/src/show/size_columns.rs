@@ -38,7 +38,7 @@ impl TableSize {
     pub fn new(schema: &Schema, usage: &TableUsage, disk_bytes: u64, replicas: u64) -> TableSize {
         let pages = |bytes: u64| (bytes / replicas.max(1)).div_ceil(PAGE_BYTES).max(1) * PAGE_BYTES;
         let data = usage.row_bytes + disk_bytes;
-        match schema.def().shown_indexes().next() {
+        match schema.shown_indexes().next() {
             Some(_) => {
                 TableSize { rows: usage.rows, data_bytes: pages(data), index_bytes: pages(usage.index_bytes) }
             }

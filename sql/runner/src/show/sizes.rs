@@ -79,9 +79,9 @@ impl Runner {
             expiring.extend(report.ok_or_else(silent)?.expiring_tables);
         }
         let is_wanted =
-            |schema: &Schema| expiring.contains(&schema.id) && !row_expiry::is_always_shown(schema.def());
+            |schema: &Schema| expiring.contains(&schema.id) && !row_expiry::is_always_shown(schema.table());
         let row = |(name, schema): &(TableName, Arc<Schema>)| {
-            defined_column_rows(name, &row_expiry::described(schema.def(), true)?).pop()
+            defined_column_rows(name, &row_expiry::described(schema.table(), true)?).pop()
         };
         Ok(tables.iter().filter(|(_, schema)| is_wanted(schema)).filter_map(row).collect())
     }

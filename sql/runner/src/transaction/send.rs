@@ -126,7 +126,7 @@ impl Runner {
                 || table.constraints().has_relations()
                 || table.parts().is_some()
                 || table.is_on_disk()
-                || table.def().has_generated_columns())
+                || table.has_generated_columns())
         };
         (2..=BLIND_ROWS_MAX).contains(&operations.len())
             && operations.iter().all(is_insert)

@@ -86,8 +86,8 @@ impl Runner {
             return Ok(());
         };
         let was_purged = |table: &Arc<Schema>| {
-            let then = catalog.with_id(table.id).and_then(|then| then.def().purge.as_ref());
-            then.is_some() && then != table.def().purge.as_ref()
+            let then = catalog.with_id(table.id).and_then(|then| then.purge.as_ref());
+            then.is_some() && then != table.purge.as_ref()
         };
         if catalog.version.number != origin.catalog
             && matches!(**statement, Statement::Select(_))

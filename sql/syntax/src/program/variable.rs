@@ -8,7 +8,7 @@ use twofold_expr::{
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::catalog::{ColumnDef, schema::Column};
+use twofold_proto::catalog::Column;
 
 use super::codes;
 
@@ -46,8 +46,6 @@ pub struct Variable {
     pub slot: usize,
     /// Its name, declared type and collation.
     pub column: Column,
-    /// The same, typed.
-    pub def: ColumnDef,
     /// The type of its values. A TIMESTAMP is held as a local time.
     pub sql_type: SqlType,
     /// The trigger row that it belongs to.
@@ -60,22 +58,20 @@ pub struct Variable {
 
 impl Variable {
     /// The variable in this slot, which is declared after `outer`.
-    pub fn new(slot: usize, column: ColumnDef, outer: Option<Arc<Variable>>) -> Variable {
+    pub fn new(slot: usize, column: Column, outer: Option<Arc<Variable>>) -> Variable {
         let sql_type = SqlType::of(&column);
         Variable { slot, outer, ..Variable::of_type(column, sql_type) }
     }
 
     /// A variable outside any program.
-    pub fn of_type(column: ColumnDef, sql_type: SqlType) -> Variable {
+    pub fn of_type(column: Column, sql_type: SqlType) -> Variable {
         let sql_type = match sql_type {
             SqlType::Timestamp(digits) => SqlType::DateTime(digits),
             other => other,
         };
-        let def = ColumnDef { nullable: true, ..column };
         Variable {
             slot: 0,
-            column: def.to_stored(),
-            def,
+            column: Column { nullable: true, ..column },
             sql_type,
             row: None,
             is_writable: true,
@@ -85,7 +81,7 @@ impl Variable {
 
     /// Converts a value as a column of the variable's type would.
     pub fn convert(&self, value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
-        let stored = stored_value(value, &self.def, self.sql_type, 1, context)?;
+        let stored = stored_value(value, &self.column, self.sql_type, 1, context)?;
         Ok(Datum::from_column(stored, self.column.column_type, self.sql_type))
     }
 
@@ -171,10 +167,10 @@ impl Variable {
 
     /// Gives an expression for one of its values the variable's type, and its collation as a column would have it.
     pub fn typed(&self, value: Expr) -> Expr {
-        let value = value.with_declaration(self.value_type(), &self.def.declared_type);
-        let collated = value.collated_by(Some(self.def.collation));
+        let value = value.with_declaration(self.value_type(), &self.column.declared_type);
+        let collated = value.collated_by(Some(self.column.collation));
         let shown = match self.value_type() {
-            SqlType::DateTime(digits) if matches!(SqlType::of(&self.def), SqlType::Timestamp(_)) => {
+            SqlType::DateTime(digits) if matches!(SqlType::of(&self.column), SqlType::Timestamp(_)) => {
                 SqlType::Timestamp(digits)
             }
             other => other,

@@ -1,5 +1,5 @@
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     ids::{Epoch, IndexId},
     row::{encode_row, value::ValueRef},
     time::ClusterTime,

@@ -2,7 +2,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use proptest::{collection::vec, prelude::*};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     ids::{Epoch, Version},
     message::{ALL_TAGS, Image, QueryTarget},
     row::{RowRef, encode_row, index::encode_entry, value::ValueRef},

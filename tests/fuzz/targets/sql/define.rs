@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    catalog::{TableDef, schema::Schema},
+    catalog::{Table, schema::Schema},
     ids::{IndexId, TableId},
 };
 use twofold_sql_accounts::name::{TableName, quoted};
@@ -18,11 +18,10 @@ impl Database {
     pub fn define(&mut self, define: Define, session: &mut Session) -> Result {
         let tables: Vec<_> = self.schemas.values().cloned().collect();
         match define {
-            Define::CreateTable { table, constraints, .. } => {
-                let mut table = TableDef::from_stored(&table);
+            Define::CreateTable { mut table, constraints, .. } => {
                 settle_default(&mut table, session.database_collation);
                 Scope { session, tables: &tables }.declare_for(&mut table, &constraints)?;
-                self.put(table);
+                self.put(*table);
             }
             Define::CreateHidden(creation) => {
                 self.define(creation.define, session)?;
@@ -54,7 +53,7 @@ impl Database {
         Ok(())
     }
 
-    fn put(&mut self, mut table: TableDef) {
+    fn put(&mut self, mut table: Table) {
         table.id = TableId(self.tables.schemas.len() as u32);
         // The backend has no tables of unique entries, so every index is an ordinary one.
         table.indexes.iter_mut().for_each(|index| index.entries = None);
@@ -64,9 +63,9 @@ impl Database {
                 table.indexes[at].id = IndexId(table.id.0 << 8 | (at as u32 + 1));
             }
         }
-        let Ok(schema) = Schema::of(&table).map(Arc::new) else { return };
+        let Ok(schema) = Schema::new(table.clone()).map(Arc::new) else { return };
         _ = (
-            create_statement(&schema.name, schema.def(), None, &Default::default()),
+            create_statement(&schema.name, schema.table(), None, &Default::default()),
             column_rows(&TableName::from_catalog(&schema.name), &schema),
         );
         self.tables.schemas.push(schema.clone());

@@ -4,7 +4,7 @@ use std::{ops::Range, rc::Rc};
 
 use twofold_cluster_client::request::Request;
 use twofold_proto::{
-    catalog::{eviction::EVICT_LRU, schema::Table},
+    catalog::{Table, TableComment, eviction::EVICT_LRU},
     error::ErrorCode,
     message::CatalogChange,
 };
@@ -114,9 +114,11 @@ impl Connection {
 
 /// Creates the cache's tables. The caller repeats this until they exist.
 async fn create(engine: &Engine) {
-    for table in [layout::pages_table(DB), Table { comment: EVICT_LRU.into(), ..layout::heads_table(DB) }] {
+    for table in
+        [layout::pages_table(DB), Table { comment: TableComment::new(EVICT_LRU), ..layout::heads_table(DB) }]
+    {
         if engine.cluster().table(&table.name).is_none() {
-            engine.cluster().submit(Request::Change(CatalogChange::CreateTable(table))).await;
+            engine.cluster().submit(Request::Change(CatalogChange::CreateTable(table).into())).await;
         }
     }
 }

@@ -6,9 +6,7 @@ use twofold_cluster_client::request::{Answer, Inspected, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
     catalog::{
-        copies::copies_table,
-        global_index::encode_digest,
-        schema::{Index, Schema, Table},
+        Index, Table, copies::copies_table, global_index::encode_digest, schema::Schema,
         unique::encode_entry_key,
     },
     ids::{Endpoint, PartitionId, TableId, WorkerId},
@@ -174,7 +172,7 @@ impl Run<'_> {
 
     /// A unique or global index has the entries of all rows, and no others; no two rows have the same.
     fn check_entries(&mut self, client: usize, schema: &Schema, index: &Index) {
-        let Some(entries) = schema.index_def(index).and_then(|index| index.entry_table()) else { return };
+        let Some(entries) = index.entry_table() else { return };
         let entries = Schema::new(entries).expect("tables of entries make sense");
         let partitions = self.scenario.config.partitions;
         let found = self.read_bodies(client, &entries, 0..partitions);

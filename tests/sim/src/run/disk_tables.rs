@@ -3,11 +3,7 @@
 use twofold_cluster_client::request::{Answer, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
-    catalog::{
-        TableDef,
-        redefine::Redefinition,
-        schema::{Schema, Table},
-    },
+    catalog::{Table, redefine::Redefinition, schema::Schema},
     error::ErrorCode,
     failure::Failure,
     message::CatalogChange,
@@ -30,9 +26,7 @@ impl Run<'_> {
         let Some(&place) = self.ready_clients().first() else { return };
         let client = self.world.processes()[place].client_machine().expect("it is ready");
         let is_left = |table: &&Table| {
-            !TableDef::from_stored(table).is_on_disk()
-                && !table.purpose().is_hidden()
-                && !table.purpose().is_cluster_local()
+            !table.is_on_disk() && !table.purpose().is_hidden() && !table.purpose().is_cluster_local()
         };
         let left: Vec<&Table> = client.catalog().tables.iter().filter(is_left).collect();
         if !left.is_empty() {
@@ -41,7 +35,7 @@ impl Run<'_> {
             self.world.submit(
                 place,
                 OWN,
-                Request::Change(CatalogChange::Redefine { tables, views: Vec::new() }),
+                Request::Change(CatalogChange::Redefine { tables, views: Vec::new() }.into()),
             );
         }
     }
@@ -54,7 +48,7 @@ impl Run<'_> {
         // Workers report the new cost only while they have disk tables.
         self.pass(Duration::from_millis(200));
         let tables = self.definitions(client);
-        if disk.converts && tables.iter().any(|table| TableDef::from_stored(table).is_on_disk()) {
+        if disk.converts && tables.iter().any(|table| table.is_on_disk()) {
             self.world.mark("a table was converted to a disk table");
         }
         let exceeds_memory =
@@ -73,7 +67,7 @@ impl Run<'_> {
         }
         // Children were created after their parents.
         for table in tables.into_iter().rev() {
-            self.ask(client, Request::Change(CatalogChange::DropTable(table.name)));
+            self.ask(client, Request::Change(CatalogChange::DropTable(table.name).into()));
         }
         self.await_row_files("row files outlive their tables", |_| 0);
     }

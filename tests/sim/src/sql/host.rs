@@ -284,7 +284,9 @@ impl Cluster for Port {
             Request::AwaitDurable(epoch) if self.shared.mutation == Some(Mutation::SwapBeforeDurable) => {
                 in_flight.answer = Some(Answer::Status(Status::Decided(Outcome::Committed(epoch))));
             }
-            Request::Change(CatalogChange::SwapTable(_)) if self.random.borrow_mut().one_in(12) => {
+            Request::Change(change)
+                if matches!(**change, CatalogChange::SwapTable(_)) && self.random.borrow_mut().one_in(12) =>
+            {
                 self.shared.mark("a rebuild stopped with its table closed");
                 self.has_crashed.set(true);
             }

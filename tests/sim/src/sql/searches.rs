@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::pin};
 
 use twofold_cluster_client::request::Request;
 use twofold_proto::{
-    catalog::{IndexDef, IndexMethod, TableDef, redefine::Redefinition, schema::Index},
+    catalog::{Index, IndexMethod, Table, redefine::Redefinition},
     ids::IndexId,
     message::CatalogChange,
     random::Random,
@@ -256,17 +256,14 @@ async fn audit_in_one_statement(session: &mut Session) -> Outcome {
 async fn add_trained_index(session: &mut Session) -> Outcome {
     let old = session.port.tables().table(TABLE)?.table().clone();
     let (metric, generation) = (Metric::Euclidean, (session.fresh() as u32) << 16 | LISTS);
-    let (mut new, mut centroids) = (TableDef::from_stored(&old), Centroids::new(DIMENSIONS, metric));
+    let (mut new, mut centroids) = (old.clone(), Centroids::new(DIMENSIONS, metric));
     (0..LISTS).for_each(|_| centroids.push(&point(&mut session.random)));
     let index = Index::new(TRAINED, vec![old.column_index("v").expect("it is declared")]);
-    new.indexes.push(IndexDef {
-        method: IndexMethod::Search(Method::Vector { metric, generation }),
-        ..index.into()
-    });
+    new.indexes.push(Index { method: IndexMethod::Search(Method::Vector { metric, generation }), ..index });
     new.centroids.insert(generation, centroids.into());
-    let tables = vec![Redefinition { old, new: new.to_stored(), constraints: None }];
+    let tables = vec![Redefinition { old, new, constraints: None }];
     // It is refused if another session has changed the table first.
-    _ = session.port.ask(Request::Change(CatalogChange::Redefine { tables, views: Vec::new() })).await;
+    _ = session.port.ask(Request::Change(CatalogChange::Redefine { tables, views: Vec::new() }.into())).await;
     Ok(())
 }
 

@@ -1,7 +1,10 @@
 //! The table and the writers of active-active sites.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     error::Error,
     operation::{Operation, OperationKind},
     random::Random,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     catalog::{
-        TableDef,
+        Table,
         mysql_replication::{LOG_TABLE, is_logged},
         schema::Schema,
     },
@@ -133,8 +133,7 @@ impl Contents {
             .iter()
             .filter(|table| !table.purpose().is_hidden() && !table.purpose().is_cluster_local())
         {
-            let def = TableDef::from_stored(table);
-            let public = def.indexes.iter().filter(|index| index.is_public());
+            let public = table.indexes.iter().filter(|index| index.is_public());
             let entries = public.filter_map(|index| Some((index.entry_table_id()?, &*index.name)));
             let parts = self.catalog.parts.get(&table.id).map(|&parts| (parts, "parts"));
             for (id, name) in entries.chain(parts).chain([(table.id, "rows")]) {

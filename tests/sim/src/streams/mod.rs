@@ -20,11 +20,7 @@ use std::{
 pub(crate) use port::TOKENS;
 use twofold_cluster_client::request::Answer;
 use twofold_proto::{
-    catalog::{
-        mysql_replication::LOG_TABLE,
-        replication::Stamp,
-        schema::{Column, ColumnType, Table},
-    },
+    catalog::{Column, Table, mysql_replication::LOG_TABLE, replication::Stamp, schema::ColumnType},
     config::DEFAULT_CHANGE_RETENTION,
     error::{Error, ErrorClass, ErrorCode},
     random::Random,

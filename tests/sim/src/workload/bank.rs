@@ -3,7 +3,10 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     error::ErrorCode,
     message::TransactionState,
     operation::{Change, LockMode, Operation, filter::Comparison},

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Options};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Table},
+    catalog::{Table, schema::ColumnType},
     error::ErrorCode,
     ids::TransactionId,
     message::TransactionState,

@@ -10,7 +10,10 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     ids::PartitionId,
     message::TransactionState,
     operation::{Change, Operation, range_lock::LockedRange},

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Table},
+    catalog::{Table, schema::ColumnType},
     operation::{LockMode, result::ResultCode},
     row::value::ValueRef,
     time::{ClusterTime, Time},

@@ -7,8 +7,9 @@ use std::collections::{BTreeSet, VecDeque};
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
     catalog::{
+        Index, Table,
         constraint::{CascadedRow, Constraints, ForeignKey, ReferentialAction},
-        schema::{ColumnType, Index, Table},
+        schema::ColumnType,
     },
     error::ErrorCode,
     message::TransactionState,

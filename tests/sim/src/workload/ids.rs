@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Options, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Table},
+    catalog::{Table, schema::ColumnType},
     error::ErrorCode,
     message::TransactionState,
     operation::Change,

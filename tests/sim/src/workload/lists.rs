@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{self, Answer, Begin, End, Isolation, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     error::{ErrorClass, ErrorCode},
     failure::Failure,
     ids::TransactionId,

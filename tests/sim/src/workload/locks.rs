@@ -12,7 +12,10 @@ use twofold_cluster_client::request::{
     Answer, Begin, End, Isolation, Locking, Options, Request, Scope, Statement,
 };
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     error::ErrorCode,
     failure::Failure,
     message::{TransactionState, WhenLocked},

@@ -51,7 +51,7 @@ use twofold_cluster_client::{
     request::{Answer, Request},
 };
 use twofold_proto::{
-    catalog::{constraint::Constraints, schema::Table},
+    catalog::{Table, constraint::Constraints},
     format::ClusterVersion,
     ids::Incarnation,
     message::Catalog,

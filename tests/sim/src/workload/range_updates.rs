@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use twofold_cluster_client::request::{Answer, End, Isolation};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Table},
+    catalog::{Table, schema::ColumnType},
     error::ErrorCode,
     message::TransactionState,
     operation::{Change, LockMode, Operation, range_lock::LockedRange},

@@ -3,7 +3,10 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table, TableComment,
+        schema::{ColumnType, Schema},
+    },
     message::TransactionState,
     operation::{Change, LockMode, Operation as Wire, filter::Comparison},
     row::value::Value,
@@ -191,7 +194,7 @@ impl Work for Registers {
             self.name(),
             if self.large.is_some() { ColumnType::Binary { max_bytes: u32::MAX } } else { ColumnType::U64 },
         );
-        let table = Table { comment: self.comment.into(), ..table };
+        let table = Table { comment: TableComment::new(self.comment), ..table };
         vec![if self.copied { table.fully_replicated() } else { table }]
     }
 

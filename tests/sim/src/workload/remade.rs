@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     error::ErrorCode,
     message::CatalogChange,
     row::value::ValueRef,
@@ -74,7 +77,7 @@ impl Remade {
         self.asked += 1;
         self.present.clear();
         let below = user.fresh();
-        user.ask(Waits::Drop(below), Request::Change(CatalogChange::DropTable(TABLE.into())))
+        user.ask(Waits::Drop(below), Request::Change(CatalogChange::DropTable(TABLE.into()).into()))
     }
 
     fn write(&self, schema: &Schema, user: &mut User<'_, Waits>) -> Step {
@@ -128,7 +131,7 @@ impl Work for Remade {
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         let Some(schema) = user.table(TABLE) else {
-            return user.ask(Waits::Make, Request::Change(CatalogChange::CreateTable(table())));
+            return user.ask(Waits::Make, Request::Change(CatalogChange::CreateTable(table()).into()));
         };
         match user.random.below(40) {
             0 => self.drop_table(user),

@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request, Results};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Schema, Table},
+    catalog::{
+        Table,
+        schema::{ColumnType, Schema},
+    },
     message::TransactionState,
     operation::{Change, Columns, LockMode, Operation, result::ResultRef},
     row::value::ValueRef,

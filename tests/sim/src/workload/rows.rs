@@ -2,7 +2,10 @@
 
 use twofold_cluster_client::request::Operations;
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
+    },
     ids::Version,
     operation::{
         BodyRef, Change, Columns, LockMode, Operation, OperationKind, Projection,

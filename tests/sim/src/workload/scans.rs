@@ -10,7 +10,10 @@ use std::{
 
 use twofold_cluster_client::request::{Answer, Isolation, Options, Request};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
+    },
     message::CatalogChange,
     row::{
         index::EntryRange,
@@ -141,7 +144,7 @@ impl Scans {
                 CatalogChange::CreateIndex { table, index: Index::new(name, columns) }
             }
         };
-        user.ask(Waits::Table, Request::Change(change))
+        user.ask(Waits::Table, Request::Change(change.into()))
     }
 
     fn begin_range(&mut self, schema: &Schema, user: &mut User<'_, Waits>) -> Step {

@@ -1,7 +1,7 @@
 //! Snapshots that are closed at once. Beside writes, their seals begin epochs much faster than the president does.
 
 use twofold_cluster_client::request::{Answer, Request};
-use twofold_proto::{catalog::schema::Table, ids::TableSet};
+use twofold_proto::{catalog::Table, ids::TableSet};
 
 use super::{
     Step,

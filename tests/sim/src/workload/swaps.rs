@@ -8,8 +8,9 @@ use twofold_cluster_client::request::{
 };
 use twofold_proto::{
     catalog::{
+        Table,
         redefine::Redefinition,
-        schema::{ColumnType, Schema, Table},
+        schema::{ColumnType, Schema},
     },
     error::ErrorCode,
     ids::TableId,
@@ -138,7 +139,7 @@ impl Swaps {
         let change = CatalogChange::Redefine { tables: vec![rename(0), rename(1)], views: Vec::new() };
         let from = (self.asked == self.over).then(|| user.catalog_version());
         self.asked += 1;
-        user.ask(Waits::Swap(lock, self.asked, from), Request::Change(change))
+        user.ask(Waits::Swap(lock, self.asked, from), Request::Change(change.into()))
     }
 
     fn unlock(handle: u64, number: u32, user: &mut User<'_, Waits>) -> Step {

@@ -4,7 +4,10 @@
 
 use twofold_cluster_client::request::{Answer, End, Isolation, Request};
 use twofold_proto::{
-    catalog::schema::{ColumnType, Index, Schema, Table},
+    catalog::{
+        Index, Table,
+        schema::{ColumnType, Schema},
+    },
     error::ErrorCode,
     failure::Failure,
     message::{CatalogChange, TransactionState},
@@ -100,7 +103,7 @@ impl Uniques {
             Some(_) => CatalogChange::DropIndex { table, index: name.to_owned() },
             None => CatalogChange::CreateIndex { table, index: Index::unique(name, vec![1]) },
         };
-        user.ask(Waits::Index, Request::Change(change))
+        user.ask(Waits::Index, Request::Change(change.into()))
     }
 
     fn statement(count: u64, end: End, schema: &Schema, user: &mut User<'_, Waits>) -> Step {

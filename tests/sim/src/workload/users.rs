@@ -14,10 +14,7 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     Durability,
-    catalog::{
-        constraint::Constraints,
-        schema::{Schema, Table},
-    },
+    catalog::{Table, constraint::Constraints, schema::Schema},
     error::{ErrorClass, ErrorCode},
     failure::{Failure, TransactionToken},
     format::ClusterVersion,

@@ -12,7 +12,7 @@ use twofold_datanode::{
     worker::Worker,
 };
 use twofold_proto::{
-    catalog::disk_table::DiskTableReport,
+    catalog::disk_table::{DiskTableReport, Storage},
     ids::PartitionId,
     message::CatalogChange,
     time::{Duration, Time},
@@ -101,11 +101,12 @@ impl World {
     /// Makes a new table a disk table, if the scenario says so.
     pub(super) fn choose_storage(&self, request: &mut ClientRequest) {
         use CatalogChange::{CreateConstrained, CreateTable};
-        if let ClientRequest::Change(CreateTable(table) | CreateConstrained { table, .. }) = request
+        if let ClientRequest::Change(change) = request
+            && let CreateTable(table) | CreateConstrained { table, .. } = &mut **change
             && self.disk_tables.is_some_and(|disk| !disk.converts)
             && !table.purpose().is_cluster_local()
         {
-            *table = table.clone().on_disk();
+            table.storage = Storage::Disk;
         }
     }
 

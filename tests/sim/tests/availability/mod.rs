@@ -96,7 +96,10 @@ impl Cluster {
 
     fn creates_table(&mut self, name: &str) -> bool {
         let first = self.requests;
-        self.submit(API[0], Request::Change(CatalogChange::CreateTable(rows::table(name, ColumnType::U64))));
+        self.submit(
+            API[0],
+            Request::Change(CatalogChange::CreateTable(rows::table(name, ColumnType::U64)).into()),
+        );
         self.run(RECOVERY, first, 1)
     }
 
@@ -129,7 +132,7 @@ impl Cluster {
         let (first, mut wanted) = (self.requests, present.clone());
         SqlSettings { is_read_only, ..SqlSettings::of(&present) }.store(&mut wanted);
         let patch = CatalogChange::Patch(CatalogDelta::between(&present, &wanted).to_bytes());
-        self.submit(API[0], Request::Change(patch));
+        self.submit(API[0], Request::Change(patch.into()));
         assert!(self.run(RECOVERY, first, 1));
     }
 

@@ -59,8 +59,8 @@ impl Cluster {
         let (data, client) = (world.places(Kind::Data), world.places(Kind::Client)[0]);
         let mut cluster = Cluster { world, data, client, requests: 0 };
         cluster.until_all_are_up();
-        let created =
-            cluster.ask(Request::Change(CatalogChange::CreateTable(rows::table("t", ColumnType::U64))));
+        let created = cluster
+            .ask(Request::Change(CatalogChange::CreateTable(rows::table("t", ColumnType::U64)).into()));
         assert!(matches!(created, Answer::Catalog(_)), "{created:?}");
         cluster.pass(seconds(1));
         cluster

@@ -44,8 +44,9 @@ impl Conversation {
                 }
                 Step::FlushAll { at } => {
                     if at <= Handle::now() {
-                        self.fake.answer(Request::Change(CatalogChange::DropTable(item::TABLE.into())));
-                        self.fake.answer(Request::Change(CatalogChange::CreateTable(item::table())));
+                        self.fake
+                            .answer(Request::Change(CatalogChange::DropTable(item::TABLE.into()).into()));
+                        self.fake.answer(Request::Change(CatalogChange::CreateTable(item::table()).into()));
                     }
                     self.connection.said(Ok("OK"));
                 }

@@ -29,7 +29,8 @@ use twofold_cluster_client::{
 use twofold_memcached::item;
 use twofold_proto::{
     catalog::{
-        schema::{Column, Index, Schema, Table},
+        Column, Index, Table,
+        schema::Schema,
         unique::{EntryChange, entry_changes, entry_text},
     },
     config::{Address, ClusterConfig, DataNodeConfig},
@@ -154,7 +155,7 @@ impl Fake {
             handed_out: HandedOut::default(),
         };
         assert!(matches!(
-            fake.answer(Request::Change(CatalogChange::CreateTable(item::table()))),
+            fake.answer(Request::Change(CatalogChange::CreateTable(item::table()).into())),
             Answer::Catalog(CatalogVersion { number: 1, .. })
         ));
         fake
@@ -220,7 +221,7 @@ impl Fake {
             self.catalog = Catalog::default();
             self.schemas.clear();
             self.rows.clear();
-            self.answer(Request::Change(CatalogChange::CreateTable(item::table())));
+            self.answer(Request::Change(CatalogChange::CreateTable(item::table()).into()));
         }
         // A session refreshes its settings at any time, which must not use up a fault.
         let is_refresh = matches!(request, Request::Inspect(None));
@@ -242,7 +243,7 @@ impl Fake {
             Request::Within(Scope::Locking(locking), request) if locking.timeout.is_some() => {
                 self.answer(*request)
             }
-            Request::Change(CatalogChange::TruncateTable(name)) => self.truncate(&name),
+            Request::Change(change) => self.change(*change),
             Request::Independent { operations, .. } => Answer::Operations(self.independent(&operations)),
             Request::Transaction { operations, .. } => {
                 let statement = Statement {
@@ -279,61 +280,9 @@ impl Fake {
                 true => Status::Decided(Outcome::Committed(EPOCH)),
                 false => Status::Decided(Outcome::Aborted),
             }),
-            Request::Change(CatalogChange::CreateTable(table)) => {
-                if self.catalog.table(&table.name).is_some() || self.catalog.view(&table.name).is_some() {
-                    return failed(ErrorCode::TableExists, format!("there is a table `{}`", table.name));
-                }
-                self.add_table(table);
-                self.define();
-                self.publish()
-            }
-            Request::Change(CatalogChange::DropTable(name)) => {
-                match self.catalog.table(&name).map(|table| table.id) {
-                    Some(id) => {
-                        self.catalog.tables.retain(|table| table.id != id);
-                        self.rows.retain(|place, _| place.0 != id);
-                        self.publish()
-                    }
-                    None => failed(ErrorCode::NoSuchTable, format!("table `{name}` does not exist")),
-                }
-            }
-            // Of a table without rows: they would have to be read by the version that they are of.
-            Request::Change(CatalogChange::AddColumns { table, columns }) => {
-                let found = self.catalog.tables.iter_mut().find(|known| known.name == table).unwrap();
-                assert!(self.rows.keys().all(|(of, _)| *of != found.id), "table `{table}` has rows");
-                found.version += 1;
-                let since = found.version;
-                found.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
-                self.define();
-                self.publish()
-            }
-            Request::Change(CatalogChange::CreateIndex { table, index }) => self.create_index(&table, index),
-            Request::Change(CatalogChange::DropIndex { table, index }) => {
-                let found = self.catalog.tables.iter_mut().find(|known| known.name == table).unwrap();
-                let place = found.index_named(&index).unwrap();
-                let entries = found.indexes.remove(place).entries;
-                self.rows.retain(|place, _| Some(place.0) != entries);
-                self.define();
-                self.publish()
-            }
             Request::Primaries | Request::QueryStep(_) => panic!("the fake cluster has no query scans"),
-            Request::Change(CatalogChange::CreateView { view, replace }) => {
-                if self.catalog.table(&view.name).is_some()
-                    || !replace && self.catalog.view(&view.name).is_some()
-                {
-                    return failed(ErrorCode::TableExists, format!("`{}` exists", view.name));
-                }
-                self.catalog.views.retain(|known| known.name != view.name);
-                self.catalog.views.push(view);
-                self.publish()
-            }
-            Request::Change(CatalogChange::DropView(name)) => {
-                self.catalog.views.retain(|known| known.name != name);
-                self.publish()
-            }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Schema => Answer::Schema(self.tables.newest().definitions().to_catalog().into()),
-            Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
             Request::OpenSnapshot { .. }
             | Request::OpenOptimisticSnapshot { .. }
             | Request::DescribeSnapshot(_)
@@ -364,6 +313,62 @@ impl Fake {
             *copies = TableId(self.catalog.next_table);
         }
         self.catalog.tables.push(table);
+    }
+
+    fn change(&mut self, change: CatalogChange) -> Answer {
+        match change {
+            CatalogChange::TruncateTable(name) => self.truncate(&name),
+            CatalogChange::CreateTable(table) => {
+                if self.catalog.table(&table.name).is_some() || self.catalog.view(&table.name).is_some() {
+                    return failed(ErrorCode::TableExists, format!("there is a table `{}`", table.name));
+                }
+                self.add_table(table);
+                self.define();
+                self.publish()
+            }
+            CatalogChange::DropTable(name) => match self.catalog.table(&name).map(|table| table.id) {
+                Some(id) => {
+                    self.catalog.tables.retain(|table| table.id != id);
+                    self.rows.retain(|place, _| place.0 != id);
+                    self.publish()
+                }
+                None => failed(ErrorCode::NoSuchTable, format!("table `{name}` does not exist")),
+            },
+            // Of a table without rows: they would have to be read by the version that they are of.
+            CatalogChange::AddColumns { table, columns } => {
+                let found = self.catalog.tables.iter_mut().find(|known| known.name == table).unwrap();
+                assert!(self.rows.keys().all(|(of, _)| *of != found.id), "table `{table}` has rows");
+                found.version += 1;
+                let since = found.version;
+                found.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
+                self.define();
+                self.publish()
+            }
+            CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
+            CatalogChange::DropIndex { table, index } => {
+                let found = self.catalog.tables.iter_mut().find(|known| known.name == table).unwrap();
+                let place = found.index_named(&index).unwrap();
+                let entries = found.indexes.remove(place).entries;
+                self.rows.retain(|place, _| Some(place.0) != entries);
+                self.define();
+                self.publish()
+            }
+            CatalogChange::CreateView { view, replace } => {
+                if self.catalog.table(&view.name).is_some()
+                    || !replace && self.catalog.view(&view.name).is_some()
+                {
+                    return failed(ErrorCode::TableExists, format!("`{}` exists", view.name));
+                }
+                self.catalog.views.retain(|known| known.name != view.name);
+                self.catalog.views.push(view);
+                self.publish()
+            }
+            CatalogChange::DropView(name) => {
+                self.catalog.views.retain(|known| known.name != name);
+                self.publish()
+            }
+            other => panic!("the fake cluster does not do {other:?}"),
+        }
     }
 
     fn truncate(&mut self, name: &str) -> Answer {

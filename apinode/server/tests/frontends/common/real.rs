@@ -127,7 +127,7 @@ impl Real {
         spawn_local(driver.run());
         client.serving().subscribe().wait_for(|serves| *serves).await.unwrap();
         for change in self.changes.drain(..) {
-            assert!(matches!(client.submit(Request::Change(change)).await, Answer::Catalog(_)));
+            assert!(matches!(client.submit(Request::Change(change.into())).await, Answer::Catalog(_)));
         }
         let (handle, submissions) = client.intercepted(self.handed_out.clone());
         spawn_local(self.relay(submissions, client));
@@ -172,7 +172,7 @@ impl Real {
             }
             let truncation = self.truncations.lock().unwrap().pop_if(|_| requests > 0);
             if let Some(name) = truncation {
-                client.submit(Request::Change(CatalogChange::TruncateTable(name.into()))).await;
+                client.submit(Request::Change(CatalogChange::TruncateTable(name.into()).into())).await;
             }
             let (client, sent) = (client.clone(), self.sent.clone());
             let is_worker_silent = self.is_worker_silent.load(Ordering::SeqCst);

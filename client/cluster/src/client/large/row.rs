@@ -132,7 +132,7 @@ impl Job {
         }
         let catalog = self.port.with(|client| client.catalog.clone()).await;
         let schema = catalog.table_by_id(id).and_then(|table| {
-            Some(Arc::new(Schema::new(table.stored.clone()).ok()?.with_parts(table.parts).expanded()))
+            Some(Arc::new(Schema::new(table.table.clone()).ok()?.with_parts(table.parts).expanded()))
         });
         self.schemas.entry(id).or_insert(schema).clone()
     }
@@ -440,7 +440,7 @@ impl Job {
         if self.schema_of(schema.id, schema.version, false).await?.parts().is_none() {
             match self
                 .port
-                .request(Request::Change(CatalogChange::AddParts(schema.id)), Within::Nothing)
+                .request(Request::Change(CatalogChange::AddParts(schema.id).into()), Within::Nothing)
                 .await
             {
                 Answer::Catalog(_) => self.schemas.remove(&schema.id),

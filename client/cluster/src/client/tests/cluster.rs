@@ -217,7 +217,7 @@ fn answer_change(net: &mut Net, from: Endpoint, request: u32, result: Result<u64
 #[test]
 fn a_change_of_the_catalog_goes_to_whoever_leads_and_is_answered_when_it_is_known_here() {
     let mut net = Net::ready(1);
-    net.submit(7, Request::Change(CatalogChange::CreateTable(table("t"))));
+    net.submit(7, Request::Change(CatalogChange::CreateTable(table("t")).into()));
     let request = change(&mut net, FIRST).unwrap();
     assert_eq!(request, CatalogReq { request: 0, change: CatalogChange::CreateTable(table("t")) });
     let no_leader = || Err(Error::new(ErrorCode::NoLeader, "node 2 leads"));
@@ -233,7 +233,7 @@ fn a_change_of_the_catalog_goes_to_whoever_leads_and_is_answered_when_it_is_know
     let catalog = Catalog { version: 4, tables: vec![table("t")], next_table: 2, ..Catalog::default() };
     net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &catalog));
     assert_eq!(net.answers(), [(7, Answer::Catalog(CatalogVersion { begun: 0, number: 4 }))]);
-    net.submit(8, Request::Change(CatalogChange::CreateTable(table("u"))));
+    net.submit(8, Request::Change(CatalogChange::CreateTable(table("u")).into()));
     assert!(change(&mut net, FIRST).is_some());
     answer_change(&mut net, FIRST, 1, Err(Error::new(ErrorCode::NotSupported, "so")));
     assert_eq!(net.failure().error.code, ErrorCode::NotSupported);
@@ -248,7 +248,7 @@ fn a_change_waits_until_the_cluster_version_is_known() {
     net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
     net.effects.clear();
     let durable = Table { durability: Some(twofold_proto::Durability::Memory), ..table("t") };
-    net.submit(7, Request::Change(CatalogChange::CreateTable(durable)));
+    net.submit(7, Request::Change(CatalogChange::CreateTable(durable).into()));
     assert_eq!(net.answers(), []);
     net.see_view(vec![member(11, life(11, 1), 1)]);
     net.effects.clear();
@@ -260,7 +260,7 @@ fn a_change_waits_until_the_cluster_version_is_known() {
 fn a_change_that_was_lost_and_had_been_done_is_done() {
     for already in [true, false] {
         let mut net = Net::ready(1);
-        net.submit(7, Request::Change(CatalogChange::CreateTable(table("t"))));
+        net.submit(7, Request::Change(CatalogChange::CreateTable(table("t")).into()));
         assert!(change(&mut net, FIRST).is_some());
         let old = net.to(FIRST);
         net.lives.insert(NodeId(1), life(1, 2));
@@ -309,7 +309,7 @@ fn after_losing(lost: &CatalogChange) -> Net {
     let mut net = Net::ready(1);
     publish(&mut net, &Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() });
 
-    net.submit(7, Request::Change(lost.clone()));
+    net.submit(7, Request::Change(lost.clone().into()));
     settle(&mut net);
     assert!(change(&mut net, FIRST).is_some());
     let link = net.to(FIRST);
@@ -375,7 +375,7 @@ fn the_client_finds_the_outcome_when_the_leader_steps_down_or_disappears() {
     for answers in [true, false] {
         let mut net = Net::ready(1);
         net.client.cluster_version = ClusterVersion::NEWEST;
-        net.submit(7, Request::Change(CatalogChange::DropTable("t".into())));
+        net.submit(7, Request::Change(CatalogChange::DropTable("t".into()).into()));
         settle(&mut net);
         assert!(change(&mut net, FIRST).is_some());
         if answers {
@@ -447,12 +447,12 @@ fn a_change_that_nobody_takes_fails_in_the_end() {
         let link = net.to(from);
         net.disconnect(link);
     }
-    net.submit(7, Request::Change(CatalogChange::CreateTable(table("t"))));
+    net.submit(7, Request::Change(CatalogChange::CreateTable(table("t")).into()));
     net.pass(30_000);
     assert_eq!(net.failure().error.code, ErrorCode::NoLeader);
     let link = net.to(FIRST);
     net.connect(link);
-    net.submit(8, Request::Change(CatalogChange::CreateTable(table("t"))));
+    net.submit(8, Request::Change(CatalogChange::CreateTable(table("t")).into()));
     assert!(change(&mut net, FIRST).is_some());
     net.pass(30_000);
     assert_eq!(net.failure().error.code, ErrorCode::OutcomePending);

@@ -15,7 +15,7 @@ mod sharing;
 mod transactions;
 
 use twofold_proto::{
-    catalog::schema::Table,
+    catalog::Table,
     config::{Address, ApiNodeConfig, DataNodeConfig, ManagementNodeConfig},
     failure::Failure,
     ids::{NodeId, PartitionId, TableId, ViewNumber, WorkerId},

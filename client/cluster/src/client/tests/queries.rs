@@ -1,7 +1,10 @@
 //! Query scans: which worker is asked for what, and how streams are split.
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema},
+    catalog::{
+        Column,
+        schema::{ColumnType, Schema},
+    },
     format,
     ids::IndexId,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_ITEMS_MAX, QUERY_PROGRAM_BYTES_MAX},

@@ -2,11 +2,8 @@
 
 use twofold_proto::{
     catalog::{
-        Purge, TableDef,
-        delta::CatalogDelta,
-        hidden::hidden_name,
-        redefine::Redefinition,
-        schema::{Column, ColumnType},
+        Column, Purge, Table, delta::CatalogDelta, hidden::hidden_name, redefine::Redefinition,
+        schema::ColumnType,
     },
     format::ClusterVersion,
     message::{CatalogChange, PinConf, PinReq, Pinned},
@@ -51,16 +48,16 @@ fn table(name: &str) -> Table {
 fn submitted(change: CatalogChange) -> Net {
     let mut net = Net::ready(1);
     let catalog = Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() };
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &catalog));
+    net.tell(FIRST, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::NEWEST, &catalog)));
     net.client.cluster_version = ClusterVersion::NEWEST;
-    net.submit(7, Request::Change(change));
+    net.submit(7, Request::Change(change.into()));
     net
 }
 
-fn redefine(edit: impl FnOnce(&mut TableDef)) -> CatalogChange {
-    let mut new = TableDef::from_stored(&table("t"));
+fn redefine(edit: impl FnOnce(&mut Table)) -> CatalogChange {
+    let mut new = table("t");
     edit(&mut new);
-    let tables = vec![Redefinition { old: table("t"), new: new.to_stored(), constraints: None }];
+    let tables = vec![Redefinition { old: table("t"), new, constraints: None }];
     CatalogChange::Redefine { tables, views: Vec::new() }
 }
 
@@ -144,10 +141,10 @@ fn a_change_is_not_sent_if_the_disks_stall_or_the_cluster_restarts() {
 fn a_write_that_may_have_a_generated_id_is_not_sent_after_a_system_restart() {
     for has_counter in [false, true] {
         let mut net = Net::ready(1);
-        let mut definition = TableDef::from_stored(&table("t"));
+        let mut definition = table("t");
         definition.columns[0].auto_increment = has_counter;
-        let catalog = Catalog { version: 4, tables: vec![definition.to_stored()], ..Catalog::default() };
-        net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &catalog));
+        let catalog = Catalog { version: 4, tables: vec![definition], ..Catalog::default() };
+        net.tell(FIRST, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::NEWEST, &catalog)));
         net.see_view(Vec::new());
         let operations = operations(&[OperationRef { table: table("t").id, ..write(0) }]);
         net.submit(1, Request::Independent { operations, options: Options::default() });

@@ -4,7 +4,7 @@ use std::{cell::RefCell, ops::Bound};
 
 use twofold_expr::program::Partners;
 use twofold_proto::{
-    catalog::schema::{Index, Schema},
+    catalog::{Index, schema::Schema},
     ids::{PartitionId, TableId},
     operation::evaluate::CurrentRow,
     row::{

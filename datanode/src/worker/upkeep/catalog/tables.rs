@@ -141,7 +141,7 @@ impl Tables {
         let table = plan.schema.id;
         for (set, is_member) in [
             (&mut self.with_foreign_keys, plan.has_foreign_keys),
-            (&mut self.with_backup_reads, plan.schema.def().reads_backups()),
+            (&mut self.with_backup_reads, plan.schema.reads_backups()),
             (&mut self.with_upkeep, plan.needs_upkeep()),
         ] {
             set.remove(&table);

@@ -206,7 +206,7 @@ impl Applier<'_> {
         let mut text = String::new();
         for table in tables.schemas().filter(|table| is_own(&table.name)) {
             text += &table.id.to_string();
-            text += &create_statement(&table.name, table.def(), None, &table.constraints().declared);
+            text += &create_statement(&table.name, table.table(), None, &table.constraints().declared);
         }
         for view in tables.views().filter(|view| is_own(&view.name)) {
             text.extend([&*view.name, &view.query]);

@@ -19,11 +19,10 @@ use twofold_binlog::{
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
     catalog::{
-        CatalogTable, Purpose,
+        CatalogTable, Purpose, Table,
         delta::{CatalogDelta, TableEntry},
         mysql_replication::{DATABASES_TABLE, REBUILDS_TABLE, is_logged},
         replication::COUNTERS_TABLE,
-        schema::Table,
         way_back::{Databases, WayBacks},
     },
     ids::{Epoch, TableId},

@@ -11,7 +11,7 @@ use std::{
 use twofold_binlog::write::{Audience, definitions::alter_table};
 use twofold_client_driver::handle::Handle;
 use twofold_proto::{
-    catalog::schema::{Schema, Table},
+    catalog::{Table, schema::Schema},
     ids::{Epoch, TableId},
     operation::change::RowChange,
     row::value::{Value, ValueRef},

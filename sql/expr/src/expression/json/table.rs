@@ -1,6 +1,6 @@
 //! JSON_TABLE: the rows of a document.
 
-use twofold_proto::catalog::ColumnDef;
+use twofold_proto::catalog::Column;
 
 use super::{
     document::{Json, Meter},
@@ -102,7 +102,7 @@ struct Level<'t> {
 struct Cell<'t> {
     position: usize,
     declared: &'t ValueColumn,
-    column: ColumnDef,
+    column: Column,
     path: Path<'t>,
     on_empty: Option<Json<'t>>,
     on_error: Option<Json<'t>>,
@@ -130,7 +130,7 @@ impl<'t> Level<'t> {
                 JsonColumn::Value(declared) => level.cells.push(Cell {
                     position: *width,
                     declared,
-                    column: ColumnDef::new(&declared.name, declared.sql_type.column_type()),
+                    column: Column::new(&declared.name, declared.sql_type.column_type()),
                     path: Path::parse(&declared.path)?,
                     on_empty: default(&declared.on_empty)?,
                     on_error: default(&declared.on_error)?,

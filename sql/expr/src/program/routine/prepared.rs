@@ -6,7 +6,7 @@ use std::{
 };
 
 use twofold_proto::{
-    catalog::{ColumnDef, schema::Schema},
+    catalog::{Column, schema::Schema},
     ids::TableId,
     operation::{LockMode, OperationKind},
     wire::Malformed,
@@ -56,7 +56,7 @@ pub(super) struct Table {
 #[derive(Debug)]
 pub(super) struct PreparedProcedure {
     /// Each behaves like a column.
-    pub variables: Vec<(ColumnDef, SqlType)>,
+    pub variables: Vec<(Column, SqlType)>,
     /// Each with its cost.
     pub instructions: Vec<(Instruction, Linear)>,
 }
@@ -85,7 +85,7 @@ impl PreparedRoutine {
             .collect::<Result<_, _>>()?;
         let Checker { tables, may_write, .. } = checker;
         let variable = |(sql_type, collation): (SqlType, _)| {
-            (ColumnDef { nullable: true, collation, ..ColumnDef::new("", sql_type.column_type()) }, sql_type)
+            (Column { nullable: true, collation, ..Column::new("", sql_type.column_type()) }, sql_type)
         };
         let prepared = |(procedure, costs): (Procedure, Vec<Linear>)| PreparedProcedure {
             variables: procedure.variables.into_iter().map(variable).collect(),
@@ -189,7 +189,7 @@ impl Checker<'_> {
         if !self.tables.contains_key(&statement.table) {
             require(self.tables.len() < TABLES_MAX, "routine: too many tables")?;
             let Some(schema) = (self.schemas)(statement.table) else { return Err(other_version) };
-            let columns = schema.def().columns.iter().map(Declared::of).collect();
+            let columns = schema.columns.iter().map(Declared::of).collect();
             self.tables.insert(statement.table, Table { schema, columns });
         }
         let table = &self.tables[&statement.table];

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
-    catalog::{ColumnDef, schema::ColumnType},
+    catalog::{Column, schema::ColumnType},
     error::{Error, ErrorCode},
     message::Optimistic,
     operation::{
@@ -92,7 +92,7 @@ fn unless_warned<T, E>(result: Result<T, E>, context: &Context<'_>) -> Option<T>
 fn stored(
     value: &Expr,
     row: &[Datum],
-    column: &ColumnDef,
+    column: &Column,
     sql_type: SqlType,
     context: &Context<'_>,
 ) -> Option<Value> {
@@ -105,7 +105,7 @@ fn stored(
 fn converted(
     assignments: &Assignments,
     row: &[Datum],
-    variables: &[(ColumnDef, SqlType)],
+    variables: &[(Column, SqlType)],
     context: &Context<'_>,
 ) -> Option<Vec<(usize, Datum)>> {
     let convert = |(slot, value): &(usize, Expr)| {
@@ -156,9 +156,8 @@ impl Run {
         let Call { frame, settings, held, .. } = call;
         let procedure =
             routine.procedures.get(frame.procedure).ok_or(Malformed("routine call: procedure"))?;
-        let fits = |(value, (_, sql_type)): (&Datum, &(ColumnDef, SqlType))| {
-            !value.is_string() || sql_type.is_string()
-        };
+        let fits =
+            |(value, (_, sql_type)): (&Datum, &(Column, SqlType))| !value.is_string() || sql_type.is_string();
         let is_valid = frame.values.len() == procedure.variables.len()
             && frame.values.iter().zip(&procedure.variables).all(fits)
             && frame.values.iter().map(length).sum::<usize>() <= VALUE_BYTES_MAX
@@ -399,7 +398,7 @@ impl Run {
         table: &Table,
         context: &Context<'_>,
     ) -> Option<Operation> {
-        let (columns, mut given) = (&table.schema.def().columns, vec![None; table.columns.len()]);
+        let (columns, mut given) = (&table.schema.columns, vec![None; table.columns.len()]);
         for (column, value) in &statement.assignments {
             let sql_type = table.columns[*column].sql_type;
             given[*column] = Some(stored(value, &self.frame().values, &columns[*column], sql_type, context)?);

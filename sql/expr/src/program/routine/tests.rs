@@ -1,7 +1,10 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Schema, Table},
+    catalog::{
+        Column, Table,
+        schema::{ColumnType, Schema},
+    },
     error::{Error, ErrorCode},
     operation::{
         metadata_lock::{Binding, MetadataRequest},

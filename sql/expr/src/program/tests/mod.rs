@@ -5,7 +5,7 @@ mod writes;
 
 use proptest::prelude::*;
 use twofold_proto::{
-    catalog::schema::{Column, Index, Schema, Table},
+    catalog::{Column, DeclaredType, Index, Table, schema::Schema},
     ids::{IndexId, TableId},
     row::{RowRef, collation::Collation, encode_row, value::ValueRef},
     wire::Malformed,
@@ -57,7 +57,7 @@ struct Stored {
 impl Stored {
     fn new(rows: &[Vec<Datum>]) -> Stored {
         let column = |(index, of): (usize, &SqlType)| Column {
-            declared: of.to_string(),
+            declared_type: DeclaredType::named(&of.to_string()),
             nullable: index > 0,
             ..Column::new(format!("c{index}"), of.column_type())
         };

@@ -17,7 +17,10 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Schema, Table},
+    catalog::{
+        Column, Index, Table,
+        schema::{ColumnType, Schema},
+    },
     error::{ErrorClass, ErrorCode},
     operation::{Change, Operation, OperationKind},
     row::{encode_row, value::ValueRef},

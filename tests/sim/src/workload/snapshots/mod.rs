@@ -9,7 +9,7 @@ mod read;
 
 use twofold_cluster_client::request::{Answer, Isolation, Request, Scope};
 use twofold_proto::{
-    catalog::schema::{Column, ColumnType, Index, Table},
+    catalog::{Column, Index, Table, schema::ColumnType},
     config::{ClusterConfig, DEFAULT_SNAPSHOT_MEMORY},
     error::{ErrorClass, ErrorCode},
     failure::Failure,
@@ -159,7 +159,7 @@ impl Snapshots {
         } else {
             CatalogChange::CreateIndex { table, index: Index::new(ADDED_INDEX, vec![1]) }
         };
-        user.ask(Waits::Table, Request::Change(change))
+        user.ask(Waits::Table, Request::Change(change.into()))
     }
 
     fn open(&self, user: &mut User<'_, Waits>) -> Step {

@@ -1,8 +1,9 @@
-//! The text of a declared type, which is also what SHOW CREATE TABLE prints.
+//! The text of a declared type, which SHOW CREATE TABLE prints and the catalog stores.
 
 use std::{borrow::Cow, fmt};
 
-use super::when;
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+
 use crate::catalog::{DeclaredType, GeometryType, LongSize, NumberFlags};
 
 const UNSIGNED: &str = " unsigned";
@@ -13,8 +14,12 @@ const INTEGERS: [(u8, &str); 5] =
 const SIZES: [(LongSize, &str); 4] =
     [(LongSize::Tiny, "tiny"), (LongSize::Plain, ""), (LongSize::Medium, "medium"), (LongSize::Long, "long")];
 
+pub(super) fn when(condition: bool, text: &str) -> &str {
+    if condition { text } else { "" }
+}
+
 impl DeclaredType {
-    /// Reads what it displays. Outside the codec, this serves functions that take the name of a type as an argument.
+    /// Reads what it displays.
     pub fn named(text: &str) -> DeclaredType {
         match text {
             "" => DeclaredType::Native,
@@ -159,5 +164,21 @@ impl fmt::Display for DeclaredType {
             Native | Text(_) | Blob(_) | Json | Year | Date | Geometry(_) => Ok(()),
             Unknown(ref text) => f.write_str(text),
         }
+    }
+}
+
+impl<C> Encode<C> for DeclaredType {
+    fn encode<W: encode::Write>(
+        &self,
+        out: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        out.str(&self.to_string()).map(drop)
+    }
+}
+
+impl<'b, C> Decode<'b, C> for DeclaredType {
+    fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<DeclaredType, decode::Error> {
+        decoder.str().map(DeclaredType::named)
     }
 }

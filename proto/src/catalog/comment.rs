@@ -1,6 +1,8 @@
 //! The SQL comment of a table, by which users also set some of its properties.
 
-use crate::catalog::eviction::EVICT_LRU;
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+
+use crate::catalog::{Table, eviction::EVICT_LRU};
 
 /// The text after COMMENT, and the properties that it sets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,7 +31,23 @@ impl TableComment {
     }
 }
 
-impl crate::catalog::TableDef {
+impl<C> Encode<C> for TableComment {
+    fn encode<W: encode::Write>(
+        &self,
+        out: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        out.str(&self.text).map(drop)
+    }
+}
+
+impl<'b, C> Decode<'b, C> for TableComment {
+    fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<TableComment, decode::Error> {
+        decoder.str().map(TableComment::new)
+    }
+}
+
+impl Table {
     /// Whether its least recently used rows may be evicted.
     #[inline]
     pub fn is_cache(&self) -> bool {

@@ -1,18 +1,62 @@
-//! The purposes of tables, which their names tell.
+//! The purposes of tables. The names of the cluster's own tables are reserved, so a name determines the purpose.
 
 use crate::catalog::{
-    Purpose, TableDef,
+    Table,
     hidden::{self, hidden_name},
     mysql_replication::UNLOGGED_NUMBERS,
     replication::COUNTERS_TABLE,
-    schema::Table,
     sql_profile::SQL_SETTINGS_TABLE,
 };
 
 const REDIS_PAGES: &str = "_pages";
 
+/// What a table is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Purpose {
+    /// An ordinary table.
+    #[default]
+    User,
+    /// A temporary table, or one that a statement is still filling. See [`crate::catalog::hidden`].
+    Hidden {
+        /// The lease that keeps it alive.
+        owner: u64,
+        /// Whether the binary log keeps its changes, because it is to get a name.
+        is_logged: bool,
+    },
+    /// It describes this cluster itself. A restore never replaces it, and it is writable on a standby.
+    ClusterLocal,
+    /// The keys of a Redis database.
+    RedisKeys,
+    /// The pages of its large values.
+    RedisPages,
+    /// Redis's scripts and subscriptions, or their pages.
+    RedisInternal,
+    /// The entries of a [unique](crate::catalog::unique) or [global](crate::catalog::global_index) index.
+    IndexEntries,
+}
+
 impl Purpose {
-    /// The purpose that a table with this catalog name has. It is for names that arrive alone, as in a request.
+    /// Whether it is [`Purpose::Hidden`].
+    pub fn is_hidden(self) -> bool {
+        matches!(self, Purpose::Hidden { .. })
+    }
+
+    /// The owner of a hidden table.
+    pub fn owner(self) -> Option<u64> {
+        if let Purpose::Hidden { owner, .. } = self { Some(owner) } else { None }
+    }
+
+    /// Whether it is [`Purpose::ClusterLocal`].
+    pub fn is_cluster_local(self) -> bool {
+        self == Purpose::ClusterLocal
+    }
+
+    /// Whether it holds data of Redis.
+    pub fn is_redis(self) -> bool {
+        matches!(self, Purpose::RedisKeys | Purpose::RedisPages | Purpose::RedisInternal)
+    }
+
+    /// The purpose that a table with this catalog name has.
     pub fn of(name: &str) -> Purpose {
         if let Some((owner, number)) = split_hidden(name) {
             return Purpose::Hidden { owner, is_logged: number < UNLOGGED_NUMBERS };
@@ -49,20 +93,12 @@ fn split_hidden(name: &str) -> Option<(u64, u64)> {
 }
 
 impl Table {
-    /// Decodes only [`TableDef::purpose`], to choose among the tables of a stored catalog.
-    #[doc(hidden)]
-    pub fn purpose(&self) -> Purpose {
-        Purpose::of(&self.name)
-    }
-}
-
-impl TableDef {
     /// For the key table of a Redis database, the name of its page table. A change of storage applies to both.
     pub fn redis_pages(&self) -> Option<String> {
-        (self.purpose == Purpose::RedisKeys).then(|| format!("{}{REDIS_PAGES}", self.name))
+        (self.purpose() == Purpose::RedisKeys).then(|| format!("{}{REDIS_PAGES}", self.name))
     }
 
-    /// The reverse of [`TableDef::redis_pages`].
+    /// The reverse of [`Table::redis_pages`].
     pub(crate) fn redis_keys(&self) -> Option<&str> {
         Purpose::redis_keys_of(&self.name).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
     }
