@@ -36,9 +36,10 @@ use twofold_sql_wire::result::Done;
 
 use super::{
     Counter, Stop, counters,
-    output::Output,
+    output::{Gate, Output},
+    programs::Interpreter,
     run::{Outcome, Runner, uses_tables},
-    transaction::metadata_locks::is_refusal,
+    transaction::metadata_locks::{WantedTable, is_refusal},
 };
 
 /// How long a statement runs before it lets the other connections of its thread have a turn.
@@ -60,29 +61,28 @@ impl Runner {
         let mut ahead = None;
         if uses_tables(statement) {
             self.check_cluster_writable(statement)?;
-            self.check_table_locks(statement)?;
-            self.touch(!matches!(**statement, Statement::Select(_)))?;
-            self.check_names(statement)?;
-            self.check_snapshot_of(statement)?;
-            let must_hold = self.must_hold_tables(statement, context);
-            let tables = if must_hold { self.tables_to_hold(statement) } else { Vec::new() };
-            if self.may_run_ahead(statement, &tables) && output.rewind() {
+            self.transaction.check_table_locks(&self.cx, statement)?;
+            self.transaction.touch(&mut self.cx, !matches!(**statement, Statement::Select(_)))?;
+            self.transaction.check_names(statement)?;
+            self.transaction.check_snapshot_of(statement)?;
+            let must_hold = self.transaction.must_hold_tables(&self.cx, statement, context);
+            let tables = if must_hold { self.transaction.tables_to_hold(statement) } else { Vec::new() };
+            if self.transaction.may_run_ahead(&self.cx, statement, &tables) && output.rewind() {
                 ahead = Some(tables);
-            } else if !tables.is_empty() {
-                match self.may_defer_hold(statement) {
-                    true => self.metadata.deferred = tables,
-                    false if self.holds_by_entry(statement, context) => self.metadata.holds_by_entry = true,
-                    false => Box::pin(self.hold_for_statement(tables)).await?,
-                }
+            } else if !tables.is_empty()
+                && let Some(tables) = self.transaction.defer_hold(&self.cx, statement, context, tables)
+            {
+                Box::pin(self.transaction.hold_for_statement(&self.cx, tables)).await?;
             }
         }
         if let Some(read) = statement.key_read().filter(|_| ahead.is_none() && select_limit != Some(0))
-            && let Some(reply) = self.read_key(read, context).await
+            && !self.runs_programs()
+            && let Some(reply) = self.transaction.read_key(&self.cx, read, context).await
         {
             return self.outcome_of(read.write(&reply, output).await.map(|()| None));
         }
         let execution = Execution {
-            now: self.time_of(statement),
+            now: self.programs.time_of(&self.cx, statement),
             literals: self.session.collation(),
             found_rows: self.found_rows,
             select_limit,
@@ -103,8 +103,8 @@ impl Runner {
                     Err(Halt::Failed(error)) => error.failure.is_none(),
                     result => result.is_ok(),
                 }
-                && let Some(open) = self.transaction.in_doubt(&self.handle)
-                && let Err(failure) = Box::pin(open.renew(&self.handle)).await
+                && let Some(open) = self.transaction.in_doubt(&self.cx.handle)
+                && let Err(failure) = Box::pin(open.renew(&self.cx.handle)).await
             {
                 result = Err(Halt::Failed(failure.into()));
             }
@@ -118,10 +118,35 @@ impl Runner {
             self.handle().sleep(delay).await;
         };
         // The query may not have needed its row.
-        if std::mem::take(&mut self.metadata.holds_by_entry) && result.is_ok() {
-            Box::pin(self.hold_tables(statement)).await?;
+        if self.transaction.take_unmade_lookup() && result.is_ok() {
+            Box::pin(self.transaction.hold_tables(&self.cx, statement)).await?;
         }
         self.outcome_of(result)
+    }
+
+    /// Holds these tables, and runs a query ahead of the answer. The outer error is that of the hold.
+    async fn run_ahead(
+        &mut self,
+        tables: Vec<WantedTable>,
+        (statement, execution): (&Compiled, Execution),
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Result<Option<Done>, Halt>, SqlError> {
+        let ahead = self.transaction.begin_ahead(&self.cx, tables).await?;
+        let mut writer = Gate { writer: &mut *output.writer, check: async || ahead.before_rows().await };
+        let mut confirming = Output::new(&mut writer);
+        let result = exec::statement::execute(statement, execution, context, self, &mut confirming).await;
+        output.rows = confirming.rows;
+        let Some(failure) = self.transaction.end_ahead(&self.cx, ahead).await? else { return Ok(result) };
+        if !self.transaction.is_alive() || !output.rewind() {
+            return Ok(result.and(Err(Halt::Failed(failure.into()))));
+        }
+        context.warnings.take();
+        context.restart();
+        if self.transaction.must_hold_tables(&self.cx, statement, context) {
+            self.transaction.hold_tables(&self.cx, statement).await?;
+        }
+        Ok(exec::statement::execute(statement, execution, context, self, output).await)
     }
 
     #[inline]
@@ -139,11 +164,11 @@ impl Runner {
         let Some(failure) = error.failure.as_ref() else { return false };
         Backend::transaction(self).is_some() == in_transaction
             && !self.runs_programs()
-            && !self.metadata.is_stale
+            && !self.transaction.is_stale()
             && match failure.error.code {
                 // It would open a newer snapshot.
                 ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => {
-                    self.read_consistency() != Consistency::Transaction
+                    self.transaction.read_consistency(&self.cx) != Consistency::Transaction
                 }
                 // Only its own transaction was rolled back. It may have met a LOCK TABLES, whatever the order of its rows.
                 ErrorCode::Deadlock => !in_transaction,
@@ -188,20 +213,25 @@ impl Backend for Runner {
 
     fn locked(&mut self) -> Option<Locked<'_>> {
         // A commit does not name the session's table locks, so an update that it carried would wait for them.
-        let may_defer = self.transaction.is_open() && self.table_locks.is_none();
+        let may_defer = self.transaction.is_open() && self.transaction.locks.is_empty();
         if may_defer { self.transaction.locked() } else { None }
     }
 
     fn consistency(&self) -> Consistency {
-        self.read_consistency()
+        self.transaction.read_consistency(&self.cx)
     }
 
     fn snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
-        Box::pin(async move { Ok(self.open_snapshot(tables).await? as Rc<dyn Snapshot>) })
+        Box::pin(
+            async move { Ok(self.transaction.open_snapshot(&self.cx, tables).await? as Rc<dyn Snapshot>) },
+        )
     }
 
     fn optimistic_snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
-        Box::pin(async move { Ok(Rc::new(self.open_optimistic_snapshot(tables).await?) as Rc<dyn Snapshot>) })
+        Box::pin(async move {
+            Ok(Rc::new(self.transaction.open_optimistic_snapshot(&self.cx, tables).await?)
+                as Rc<dyn Snapshot>)
+        })
     }
 
     fn entry_table(&self, index: &Index) -> Result<Rc<Schema>, Error> {
@@ -209,12 +239,12 @@ impl Backend for Runner {
     }
 
     fn has_deferred_hold(&self) -> bool {
-        !self.metadata.deferred.is_empty()
+        self.transaction.has_deferred_hold()
     }
 
     fn take_deferred_hold(&mut self) -> Pending<'_, Result<(), SqlError>> {
-        let tables = std::mem::take(&mut self.metadata.deferred);
-        Box::pin(self.hold_for_statement(tables))
+        let tables = self.transaction.take_deferred_hold();
+        Box::pin(self.transaction.hold_for_statement(&self.cx, tables))
     }
 
     fn look_up<'a>(
@@ -225,8 +255,10 @@ impl Backend for Runner {
         when_locked: WhenLocked,
     ) -> Pending<'a, Result<Option<Results>, Failure>> {
         match entries {
-            [entry] if row.lock != LockMode::None => Box::pin(self.lock_by_entry(entry, row, when_locked)),
-            _ => Box::pin(self.send_lookups(entries, row, snapshot)),
+            [entry] if row.lock != LockMode::None => {
+                Box::pin(self.transaction.lock_by_entry(&self.cx, entry, row, when_locked))
+            }
+            _ => Box::pin(self.transaction.send_lookups(&self.cx, entries, row, snapshot)),
         }
     }
 
@@ -235,13 +267,13 @@ impl Backend for Runner {
         operations: &'a [Operation],
         when_locked: WhenLocked,
     ) -> Pending<'a, Result<Option<Results>, Failure>> {
-        Box::pin(self.send_upsert(operations, when_locked))
+        Box::pin(self.transaction.send_upsert(&self.cx, operations, when_locked))
     }
 
     fn enter(&mut self) -> Entered {
         self.transaction.discard_if_ended();
         // Data nodes would not know that the holder waits for this transaction's locks.
-        self.metadata.holder = None;
+        self.transaction.release_holder();
         self.enter_statement()
     }
 
@@ -250,7 +282,7 @@ impl Backend for Runner {
         if succeeded && !entered.own && self.transaction.is_alive() {
             return Box::pin(std::future::ready(Ok(())));
         }
-        Box::pin(self.end_statement(entered, succeeded))
+        Box::pin(self.transaction.end_statement(&self.cx, entered, succeeded))
     }
 
     fn execute<'a>(
@@ -280,8 +312,8 @@ impl Backend for Runner {
                 if matches!(route, Route::Transaction(End::Commit)) && self.presence.check().is_err() {
                     return Err(Error::new(ErrorCode::Timeout, "the statement was killed").into());
                 }
-                let result = self.send(operations, route, purpose).await;
-                let is_refused = self.metadata.binding.is_some()
+                let result = self.transaction.send(&self.cx, operations, route, purpose).await;
+                let is_refused = self.transaction.is_bound()
                     && match &result {
                         Err(failure) => is_refusal(failure),
                         // Independent operations fail singly, and only reads are sent together.
@@ -294,7 +326,7 @@ impl Backend for Runner {
                 if !is_refused || commits_range() {
                     return result;
                 }
-                Box::pin(self.await_tables(operations)).await?;
+                Box::pin(self.transaction.await_tables(&self.cx, operations)).await?;
                 // The operations may have ids whose reservation was undone.
                 self.check_restart()?;
             }
@@ -302,12 +334,12 @@ impl Backend for Runner {
     }
 
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
-        self.transaction.note_scan(&self.handle);
+        self.transaction.note_scan(&self.cx.handle);
         self.handle().scan(scan)
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
-        self.transaction.note_scan(&self.handle);
+        self.transaction.note_scan(&self.cx.handle);
         self.handle().query(query)
     }
 
@@ -368,7 +400,7 @@ impl Backend for Runner {
     }
 
     fn forced_id(&self) -> Option<u64> {
-        self.session.forced_id.filter(|_| self.substatement().is_none())
+        self.session.forced_id.filter(|_| self.programs.substatement().is_none())
     }
 
     fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>> {
@@ -404,7 +436,7 @@ impl Backend for Runner {
         call: &'a Request,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
-        Box::pin(self.run_function(call, None, context))
+        Box::pin(async move { Interpreter::new(self).run_function(call, None, context).await })
     }
 
     fn call_lock_function(&mut self, request: user_lock::Request) -> Pending<'_, Result<Datum, SqlError>> {
@@ -417,7 +449,7 @@ impl Backend for Runner {
         call: &'a Request,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
-        Box::pin(self.run_function_from(view, call, context))
+        Box::pin(async move { Interpreter::new(self).run_function_from(view, call, context).await })
     }
 
     fn fire_triggers<'a>(
@@ -425,7 +457,7 @@ impl Backend for Runner {
         firing: exec::Firing<'a>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Vec<Datum>, SqlError>> {
-        Box::pin(self.run_triggers(firing, context))
+        Box::pin(async move { Interpreter::new(self).run_triggers(firing, context).await })
     }
 
     fn system_rows<'a>(

@@ -34,7 +34,8 @@ use twofold_sql_exec::{
 };
 use twofold_stream::replication::counters::{NEXT, definition};
 
-use super::{Guard, ddl::define, handle::Handle};
+use super::{Guard, handle::Handle};
+use crate::catalog::ensure;
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
 const TABLE: &str = twofold_proto::catalog::replication::COUNTERS_TABLE;
@@ -100,7 +101,7 @@ impl CounterHost for Handle {
     }
 
     async fn counters_table(&self) -> Result<Arc<Schema>, SqlError> {
-        define::ensure(self, definition).await
+        ensure(self, definition).await
     }
 
     async fn run(&self, operations: Operations, options: Options) -> Results {

@@ -33,9 +33,12 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         let count = |count: &Option<Expr>| row_count(count.as_ref(), context);
         match &select.delivery {
-            Delivery::Send => self.run_query(statement, self.select_limit(), context, output).await,
+            Delivery::Send => {
+                self.run_query(statement, self.programs.select_limit(&self.cx), context, output).await
+            }
             Delivery::CountAll { limit, offset } => {
-                let (limit, offset) = (count(limit)?.or(self.select_limit()), count(offset)?.unwrap_or(0));
+                let (limit, offset) =
+                    (count(limit)?.or(self.programs.select_limit(&self.cx)), count(offset)?.unwrap_or(0));
                 let end = offset.saturating_add(limit.unwrap_or(u64::MAX));
                 let mut page = Page { writer: &mut *output.writer, sent: offset..end, found: 0 };
                 let outcome = self.run_query(statement, None, context, &mut Output::new(&mut page)).await?;

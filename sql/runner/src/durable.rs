@@ -2,15 +2,11 @@
 //!
 //! A session's host defers the wait for the disks, so a statement waits once, however many requests and commits it has made.
 
-use std::{cell::Cell, io, sync::Arc};
+use std::{cell::Cell, io};
 
 use twofold_cluster_client::request::{Dependency, Request};
 use twofold_expr::value::Datum;
-use twofold_proto::{
-    Durability,
-    catalog::schema::Schema,
-    error::{Error, ErrorClass},
-};
+use twofold_proto::error::{Error, ErrorClass};
 use twofold_sql_bind::{Transaction, tree::Statement};
 use twofold_sql_exec::statement::Compiled;
 
@@ -20,37 +16,7 @@ use super::{
     output::{Gate, Output},
     run::{Outcome, Runner},
 };
-
-/// The DURABILITY options of the tables that the session's transaction, or its statement, has used. The cluster client cannot see
-/// those of joins and routines.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct UsedTables {
-    has_disk: bool,
-    has_default: bool,
-}
-
-impl UsedTables {
-    #[inline]
-    pub fn add(&mut self, tables: &[Arc<Schema>]) {
-        for table in tables {
-            self.has_disk |= table.durability == Some(Durability::Disk);
-            self.has_default |= table.durability.is_none();
-        }
-    }
-
-    /// Whether a session with this choice waits for the dependency. Within a transaction, only commits wait.
-    #[inline]
-    fn awaits(self, choice: Option<Durability>, in_transaction: bool, host: &dyn Host) -> bool {
-        let dependency = host.dependency();
-        if dependency.is_empty() || in_transaction && !dependency.has_commit {
-            return false;
-        }
-        let of_tables = || {
-            dependency.is_durable || self.has_disk || self.has_default && host.default_durability().is_disk()
-        };
-        choice.map_or_else(of_tables, |choice| choice.is_disk())
-    }
-}
+use crate::transaction::UsedTables;
 
 pub(super) async fn await_safe(host: &dyn Host, dependency: Dependency) -> Result<(), Error> {
     dependency.outcome(send_aside(host, Request::AwaitSafe(dependency)).await)
@@ -76,13 +42,14 @@ impl Runner {
     ) -> Option<Dependency> {
         let commits = matches!(statement, Statement::Transaction(Transaction::Commit { .. }));
         let in_transaction = self.transaction.is_alive() && !commits;
-        let awaits = self.used_tables.awaits(self.session.durability, in_transaction, &*self.handle);
+        let awaits =
+            self.transaction.used_tables.awaits(self.session.durability, in_transaction, &*self.handle);
         if in_transaction && !self.handle.dependency().has_commit {
             return None;
         }
         let dependency = self.handle.take_dependency();
         if !in_transaction {
-            self.used_tables = UsedTables::default();
+            self.transaction.used_tables = UsedTables::default();
         }
         let says_nothing = || match result {
             Ok(_) => matches!(statement, Statement::Transaction(Transaction::Rollback { .. })),
@@ -97,14 +64,17 @@ impl Runner {
 
     /// What a reply must wait for, after a transaction that no statement has ended.
     pub(super) fn take_awaited(&mut self) -> Dependency {
-        let awaits =
-            std::mem::take(&mut self.used_tables).awaits(self.session.durability, false, &*self.handle);
+        let awaits = std::mem::take(&mut self.transaction.used_tables).awaits(
+            self.session.durability,
+            false,
+            &*self.handle,
+        );
         Some(self.handle.take_dependency()).filter(|_| awaits).unwrap_or_default()
     }
 
     /// Waits for the commit that precedes a statement that could not be bound. The client is told that statement's error either way.
     pub(super) async fn await_implicit_commit(&mut self) {
-        if self.used_tables.awaits(self.session.durability, true, &*self.handle) {
+        if self.transaction.used_tables.awaits(self.session.durability, true, &*self.handle) {
             _ = await_safe(&*self.handle, self.handle.take_dependency()).await;
         }
     }
@@ -118,7 +88,8 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         let (host, failure) = (self.handle.host(), Cell::new(None));
         // The tables of a program are not known yet.
-        let mut used = UsedTables { has_disk: statement.program_tables.is_some(), ..self.used_tables };
+        let mut used =
+            UsedTables { has_disk: statement.program_tables.is_some(), ..self.transaction.used_tables };
         statement.origin().into_iter().for_each(|origin| used.add(&origin.tables));
         let choice = self.session.durability;
         let in_transaction = self.transaction.is_open() || !self.session.autocommit;

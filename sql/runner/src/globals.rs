@@ -8,7 +8,8 @@ use twofold_proto::{
 };
 use twofold_sql_bind::tree::Setting;
 
-use super::{Runner, ddl::define::changed, read_only::is_read_only_setting};
+use super::{Runner, read_only::is_read_only_setting};
+use crate::{catalog::changed, context::SessionContext};
 
 const GLOBAL: &str = "global.";
 
@@ -17,7 +18,7 @@ pub(super) fn is_global_setting(setting: &Setting) -> bool {
     matches!(setting, Setting::Variable(name, _) if name.starts_with(GLOBAL))
 }
 
-impl Runner {
+impl SessionContext {
     /// Gives a new session the global values of its variables, also after each reset.
     pub async fn start_with_globals(&mut self) {
         self.update_settings(self.handle().now()).await;
@@ -27,7 +28,9 @@ impl Runner {
     pub(super) fn global_zone(&self) -> TimeZone {
         TimeZone::global(&self.handle().tables().definitions().globals)
     }
+}
 
+impl Runner {
     /// Applies the global settings among these.
     pub(super) async fn set_globals(
         &mut self,

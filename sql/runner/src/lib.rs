@@ -4,19 +4,23 @@
 //! their API node only through a [`Host`], and their connection through a [`Presence`] and a [`Writer`]. The API node and the
 //! simulator each implement those.
 //!
-//! | Module | Responsibility |
-//! |---|---|
-//! | `statement`, `run` | Bind a statement, dispatch it, and repeat it after a schema change |
-//! | `backend` | Serves the executor |
-//! | `transaction` | Owns the open transaction, its snapshot and its metadata locks. Also runs the row operations that fire triggers. |
-//! | `ddl` | Schema changes |
-//! | `programs` | Procedures, functions and triggers |
-//! | `table_locks`, `user_locks` | LOCK TABLES and GET_LOCK |
-//! | `show`, [`accounts`] | Statements about the catalog, the cluster and its users |
+//! | Module | Type | Responsibility |
+//! |---|---|---|
+//! | `statement`, `run` | [`Runner`] | Bind a statement, dispatch it, and repeat it after a schema change |
+//! | `backend` | | Serves the executor |
+//! | `context` | [`SessionContext`] | The variables and the connection, which all other parts use |
+//! | `transaction` | `Transactions`, `Locks` | The open transaction, its snapshot and its metadata locks; and LOCK TABLES. They do not use the runner. |
+//! | `ddl` | `SchemaChanges`, `SchemaChange` | The lock and the hidden tables of schema changes; and a running one |
+//! | `programs` | `Invocations`, `Interpreter` | The frames of procedures, functions, triggers and events; and their execution |
+//! | `user_locks` | `UserLocks` | GET_LOCK |
+//! | `rows` | [`RowSession`] | The row operations that fire triggers |
+//! | `show`, [`accounts`] | | Statements about the catalog, the cluster and its users |
 
 pub mod accounts;
 mod backend;
 mod binary_log;
+mod catalog;
+mod context;
 pub mod counters;
 mod cursor;
 mod ddl;
@@ -33,12 +37,12 @@ mod prepared;
 mod presence;
 mod programs;
 mod read_only;
+mod rows;
 mod run;
 mod scheduler;
 mod settings;
 mod show;
 mod statement;
-mod table_locks;
 mod tasks;
 mod thread;
 mod time_limit;
@@ -57,6 +61,7 @@ pub use twofold_sql_syntax::{
 };
 
 pub use self::{
+    context::SessionContext,
     cursor::Cursor,
     digest::{Digest, DigestKey},
     handle::Name,
@@ -64,11 +69,11 @@ pub use self::{
     output::{Output, Writer},
     prepared::{Prepared, PreparedStatements},
     presence::{Executed, Presence, Quota, Watch},
+    rows::{NewRows, RowSession},
     run::{Outcome, Runner},
     show::{is_like, sizes::Sizes},
     statement::{Source, shares},
     thread::{NodeSettings, Thread},
-    transaction::{NewRows, RowSession},
 };
 
 /// The table of memcached's items, which every API node needs in order to start.

@@ -50,8 +50,8 @@ impl Runner {
         context: &Context<'_>,
         writer: &mut dyn Writer,
     ) -> Result<Outcome, Stop> {
-        self.check_table_locks(&load.batch(Vec::new()))?;
-        self.touch(true)?;
+        self.transaction.check_table_locks(&self.cx, &load.batch(Vec::new()))?;
+        self.transaction.touch(&mut self.cx, true)?;
         if !writer.request_file(&load.file) {
             let text = "Loading local data is disabled; enable it in the MySQL client, for example with --local-infile";
             return Err(SqlError::new(codes::LOCAL_FILES_DISABLED, text).into());
@@ -91,8 +91,12 @@ impl Runner {
             .ignore
             .set(load.insert.conflict == Conflict::Ignore || !context.sql_mode.has(SqlMode::STRICT));
         let of_line = context.within(Vec::new())?;
-        let mut loading =
-            Loading::new(load, self.session.database_collation, self.statement_time(), &of_line);
+        let mut loading = Loading::new(
+            load,
+            self.session.database_collation,
+            self.programs.statement_time(&self.cx),
+            &of_line,
+        );
         let (mut reader, mut last, mut memory) = (loading.reader(LINE_BYTES_MAX), None, context.keep());
         let is_observed = self.runs_programs() && loader.is_observable();
         let shares_variables = is_observed || loader.assigns_variables();

@@ -15,7 +15,11 @@ use twofold_sql_bind::{
     tree::{Setting, Statement},
 };
 
-use super::{Runner, table_locks::changed_tables};
+use super::{
+    Runner,
+    transaction::table_locks::{changed_tables, has_active_locks},
+};
+use crate::context::SessionContext;
 
 const READ_ONLY: &str = "global.read_only";
 const SUPER_READ_ONLY: &str = "global.super_read_only";
@@ -25,7 +29,7 @@ pub(super) fn is_read_only_setting(setting: &Setting) -> bool {
     matches!(setting, Setting::Variable(name, _) if name == READ_ONLY || name == SUPER_READ_ONLY)
 }
 
-impl Runner {
+impl SessionContext {
     /// Fails with 1290 if the statement changes a table that refuses writes.
     pub(super) fn check_cluster_writable(&self, statement: &Statement) -> Result<(), SqlError> {
         if !self.session.is_cluster_read_only() && (!self.session.has_link_targets || self.session.is_replica)
@@ -45,7 +49,9 @@ impl Runner {
         let refused = changed_tables(statement).into_iter().find_map(refusal).or_else(of_target);
         refused.map_or(Ok(()), |error| Err(error.into()))
     }
+}
 
+impl Runner {
     /// Applies the settings of `read_only` and `super_read_only` among these. Returns once all data nodes have the result.
     pub(super) async fn set_read_only(
         &mut self,
@@ -78,8 +84,7 @@ impl Runner {
 
     async fn store_read_only(&mut self, is_read_only: bool) -> Result<(), SqlError> {
         if is_read_only && (self.transaction.is_open() || self.session.locked_tables) {
-            let text = "Can't execute the given command because you have active locked tables or an active transaction";
-            return Err(SqlError::new(codes::LOCK_OR_ACTIVE_TRANSACTION, text));
+            return Err(has_active_locks());
         }
         self.patch_catalog(|catalog| {
             let settings = SqlSettings::of(catalog);

@@ -3,10 +3,10 @@
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
+    ops::{Deref, DerefMut},
     rc::Rc,
 };
 
-use twofold_cluster_client::request::{CatalogVersion, Options};
 use twofold_expr::{
     budget::Kept,
     error::{SqlError, codes},
@@ -18,38 +18,33 @@ use twofold_proto::{
     Durability,
     error::{Error, ErrorCode},
     row::collation::Collation,
-    time::Time,
 };
-use twofold_sql_accounts::{
-    account::{AccountStatement, Identity},
-    name::OWN_DATABASE,
-};
+use twofold_sql_accounts::{account::AccountStatement, name::OWN_DATABASE};
 use twofold_sql_bind::{
     PlaceholderTypes,
-    session::Session,
     tree::{Delivery, Given, Select, Setting, Show, Statement},
 };
-use twofold_sql_exec::{Pending, statement::Compiled};
+use twofold_sql_exec::{Entered, Pending, statement::Compiled};
 use twofold_sql_syntax::Parsed;
-use twofold_sql_wire::{compression::Algorithm, result::Done, status};
+use twofold_sql_wire::{result::Done, status};
 
 use super::{
-    Counter, Presence, Quota, Stop, Thread, Watch,
+    Counter, Presence, Stop, Thread, Watch,
     accounts::revoked,
-    ddl::{
-        change_locks::ChangeLock, define, hidden::HiddenNames, rebuild::LAST_PASS_ROWS,
-        temporary::TemporaryTables,
-    },
-    durable::{UsedTables, await_safe, withdraw},
+    ddl::define,
+    durable::{await_safe, withdraw},
     globals::is_global_setting,
-    handle::Handle,
     named::NamedStatements,
     output::Output,
     presence::Unlisted,
     programs::Invocations,
-    table_locks::TableLocks,
-    transaction::{TransactionState, metadata_locks::Metadata},
     user_locks::UserLocks,
+};
+use crate::{
+    context::SessionContext,
+    ddl::{SchemaChange, SchemaChanges},
+    programs::Interpreter,
+    transaction::Transactions,
 };
 
 /// What a statement has come to.
@@ -61,12 +56,14 @@ pub enum Outcome {
     Done(Done),
 }
 
-/// A connection's session and transaction.
+/// Runs the statements of one session. Each of its parts owns its state, and is given the [`SessionContext`].
 pub struct Runner {
-    pub(super) thread: Rc<Thread>,
-    pub(super) presence: Rc<dyn Presence>,
-    /// The variables and the identity of the connection.
-    pub session: Session,
+    pub(super) cx: SessionContext,
+    pub(super) transaction: Transactions,
+    pub(super) schema_changes: SchemaChanges,
+    pub(super) programs: Invocations,
+    pub(super) user_locks: UserLocks,
+    pub(super) named: NamedStatements,
     /// `None` if the session's access does not depend on `mysql.user`.
     pub watch: Option<Box<dyn Watch>>,
     /// The user has lost a privilege, and the work begun before that has not been rolled back yet.
@@ -75,80 +72,38 @@ pub struct Runner {
     pub(super) rejected_rows: u64,
     /// See [`Backend::note_skipped`](twofold_sql_exec::backend::Backend::note_skipped).
     pub(super) skipped_rows: u64,
-    /// What its user may take.
-    pub share: Rc<dyn Quota>,
-    /// Its results are charged to the account of `share`.
-    pub(super) handle: Handle,
-    pub(super) transaction: TransactionState,
-    pub(super) used_tables: UsedTables,
-    pub(super) table_locks: Option<TableLocks>,
-    pub(super) change_lock: Option<ChangeLock>,
-    pub(super) metadata: Metadata,
-    /// The most changed rows that a rebuild copies while writers wait.
-    pub last_pass_rows: usize,
-    /// Affected rows are those that were found.
-    pub found_rows: bool,
-    /// Version and cipher of TLS.
-    pub cipher: Option<[String; 2]>,
-    /// The compression of its connection.
-    pub compression: Option<Algorithm>,
-    /// Set if the client understands session state tracking.
-    pub(super) tracker: Option<Box<super::tracking::Tracker>>,
-    /// When all that it does has to be done, if its client has said so.
-    pub deadline: Option<Time>,
-    /// When the running SELECT exceeds `max_execution_time`.
-    pub(super) time_limit: Option<Time>,
-    /// The session's counters at its last FLUSH STATUS.
-    pub(super) flushed_counts: Option<Box<super::Counts>>,
-    /// When the running statement last let the thread's other connections run.
-    pub(super) yielded: Time,
-    /// The latest system restart when the running statement began, or 0 if none was known.
-    pub(super) began_after: u16,
-    pub(super) user_locks: UserLocks,
-    pub(super) named: NamedStatements,
-    pub(super) hidden_names: HiddenNames,
-    pub(super) temporary: TemporaryTables,
-    pub(super) programs: Invocations,
+}
+
+impl Deref for Runner {
+    type Target = SessionContext;
+
+    #[inline]
+    fn deref(&self) -> &SessionContext {
+        &self.cx
+    }
+}
+
+impl DerefMut for Runner {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut SessionContext {
+        &mut self.cx
+    }
 }
 
 impl Runner {
     /// A session with default settings and no transaction.
     pub fn new(thread: Rc<Thread>, presence: Rc<dyn Presence>) -> Runner {
-        let mut session = Session::new(presence.number(), Identity::root());
-        session.node_query_memory = thread.node.query_memory;
-        session.node_variables = thread.node.variables.clone();
-        session.cluster_version = thread.handle.cluster_version();
-        let (share, yielded) = (thread.handle.node_quota(), thread.handle.now());
         Runner {
-            handle: Handle::new(thread.handle.host()),
-            thread,
-            presence,
-            session,
+            cx: SessionContext::new(thread, presence),
+            transaction: Transactions::default(),
+            schema_changes: SchemaChanges::default(),
+            programs: Invocations::default(),
+            user_locks: UserLocks::default(),
+            named: NamedStatements::default(),
             watch: None,
             is_revoked: false,
             rejected_rows: 0,
             skipped_rows: 0,
-            share,
-            transaction: TransactionState::default(),
-            used_tables: UsedTables::default(),
-            table_locks: None,
-            change_lock: None,
-            metadata: Metadata::default(),
-            last_pass_rows: LAST_PASS_ROWS,
-            found_rows: false,
-            cipher: None,
-            compression: None,
-            tracker: None,
-            deadline: None,
-            time_limit: None,
-            flushed_counts: None,
-            yielded,
-            began_after: 0,
-            user_locks: UserLocks::default(),
-            named: NamedStatements::default(),
-            hidden_names: HiddenNames::default(),
-            temporary: TemporaryTables::default(),
-            programs: Invocations::default(),
         }
     }
 
@@ -166,7 +121,7 @@ impl Runner {
     pub fn update_grants(&mut self) -> Result<(), SqlError> {
         if let Some(watch) = &mut self.watch {
             self.is_revoked |=
-                watch.update(self.programs.user.as_mut().unwrap_or(&mut self.session.identity))?;
+                watch.update(self.programs.user.as_mut().unwrap_or(&mut self.cx.session.identity))?;
         }
         Ok(())
     }
@@ -192,7 +147,7 @@ impl Runner {
         if self.deadline.is_some_and(|deadline| deadline <= self.handle().now()) {
             return Err(Error::new(ErrorCode::Timeout, "the statement exceeded its deadline").into());
         }
-        Ok(self.transaction.stay(&self.handle).await?)
+        Ok(self.transaction.stay(&self.cx.handle).await?)
     }
 
     pub(super) fn set_user(
@@ -203,20 +158,6 @@ impl Runner {
     ) -> Result<(), SqlError> {
         self.programs.side_effects += 1;
         self.session.set_user(name, value, collation)
-    }
-
-    /// Counts one event of this session.
-    pub fn count(&self, counter: Counter) {
-        self.presence.count(counter, 1);
-    }
-
-    pub(super) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
-    /// Sets the account of its statements. `host` must charge their results to that account.
-    pub fn charge_to(&mut self, share: Rc<dyn Quota>, host: Rc<dyn super::Host>) {
-        (self.share, self.handle) = (share, Handle::new(host));
     }
 
     /// Whether a transaction is open.
@@ -230,27 +171,25 @@ impl Runner {
         flag(self.transaction.is_open(), status::IN_TRANSACTION)
             | flag(self.session.autocommit, status::AUTOCOMMIT)
             | flag(self.session.sql_mode.has(SqlMode::NO_BACKSLASH_ESCAPES), status::NO_BACKSLASH_ESCAPES)
-            | flag(self.transaction.is_open() && self.is_read_only(), status::IN_READ_ONLY_TRANSACTION)
+            | flag(
+                self.transaction.is_open() && self.transaction.is_read_only(&self.cx),
+                status::IN_READ_ONLY_TRANSACTION,
+            )
     }
 
     /// Begins anew, as a connection that has just come.
     pub async fn reset(&mut self) {
-        self.roll_back().await;
-        let _ = self.unlock_tables().await;
+        self.transaction.roll_back(&self.cx).await;
+        let _ = self.transaction.locks.unlock_tables(&mut self.cx).await;
         self.release_user_locks().await;
         self.named = NamedStatements::default();
-        self.temporary = TemporaryTables::default();
+        self.schema_changes.drop_all_temporary();
         self.tracker = self.tracker.take().map(|_| Box::default());
         let has_globals = self.session.has_globals();
         self.session = self.session.with_defaults();
         if has_globals {
             self.start_with_globals().await;
         }
-    }
-
-    /// The catalog's version.
-    pub fn version(&self) -> CatalogVersion {
-        self.handle().tables().version
     }
 
     /// Binds a statement for these values of its placeholders. If it can be reused, also returns the types that it needs.
@@ -304,14 +243,12 @@ impl Runner {
         context.generators = Some(&generators);
         let (told, depth) = (statement.is_diagnostic(), self.programs.depth());
         let outer_tables = std::mem::replace(&mut self.programs.tables, statement.program_tables.clone());
-        let binding = self.binding_of(statement);
-        let outer_binding = std::mem::replace(&mut self.metadata.binding, binding);
-        self.metadata.is_stale = false;
-        statement.origin().into_iter().for_each(|origin| self.used_tables.add(&origin.tables));
+        let outer_binding = self.transaction.bind(self.transaction.binding_of(&self.cx, statement));
+        statement.origin().into_iter().for_each(|origin| self.transaction.used_tables.add(&origin.tables));
         let is_autocommit = !self.transaction.is_open() && self.session.autocommit;
         let entered = match statement.program_tables {
             Some(_) => self.enter_with_programs(statement),
-            None => self.needs_transaction(statement).then(|| self.enter_statement()),
+            None => self.transaction.needs_transaction(&self.cx, statement).then(|| self.enter_statement()),
         };
         let mut result = match self.time_limit {
             Some(limit) if depth == 0 => {
@@ -320,7 +257,7 @@ impl Runner {
             _ => self.dispatch(statement, &context, output).await,
         };
         if self.programs.depth() > depth {
-            self.unwind(depth);
+            self.programs.unwind(&mut self.cx, &mut self.transaction, depth);
         }
         if lock_calls.pending().is_some() {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
@@ -346,9 +283,7 @@ impl Runner {
             result = Err(withdraw(result, error, output));
         }
         self.programs.tables = outer_tables;
-        (self.metadata.binding, self.metadata.holder) = (outer_binding, None);
-        self.metadata.deferred.clear();
-        self.transaction.statement_level = None;
+        self.transaction.unbind(outer_binding);
         self.settle_temporary(&mut result);
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.
@@ -361,7 +296,9 @@ impl Runner {
             (Ok(_), Statement::Show(_)) if !told => self.session.found_rows = output.rows,
             _ => {}
         }
-        if matches!(**statement, Statement::Insert(_) | Statement::Load(_)) && self.substatement().is_none() {
+        if matches!(**statement, Statement::Insert(_) | Statement::Load(_))
+            && self.programs.substatement().is_none()
+        {
             self.session.forced_id = None;
         }
         self.session.last_insert_id = insert_id.get().unwrap_or(self.session.last_insert_id);
@@ -395,6 +332,21 @@ impl Runner {
         result
     }
 
+    /// See [`Transactions::enter_statement`].
+    pub(super) fn enter_statement(&mut self) -> Entered {
+        self.transaction.enter_statement(&mut self.cx, self.programs.tables.is_some())
+    }
+
+    /// The statement has come to its end: what is its own is committed; what has failed is undone.
+    pub(super) async fn leave<T>(&mut self, entered: Entered, result: Result<T, Stop>) -> Result<T, Stop> {
+        // A SELECT without stored functions has no writes to undo, and the undo would queue behind its abandoned lock wait.
+        let is_abandoned = matches!(&result, Err(Stop::Failed(error)) if error.code == codes::QUERY_TIMEOUT);
+        if entered.own || !is_abandoned || self.programs.tables.is_some() {
+            self.transaction.end_statement(&self.cx, entered, result.is_ok()).await?;
+        }
+        result
+    }
+
     pub(super) async fn dispatch(
         &mut self,
         statement: &Compiled,
@@ -412,9 +364,13 @@ impl Runner {
             | Statement::Update(_)
             | Statement::Delete(_)
             | Statement::Modify(_)
-            | Statement::Explain(..) => self.run_query(statement, self.select_limit(), context, output).await,
+            | Statement::Explain(..) => {
+                self.run_query(statement, self.programs.select_limit(&self.cx), context, output).await
+            }
             Statement::Transaction(transaction) => {
-                self.control(transaction, context).await?;
+                self.transaction
+                    .control(&mut self.cx, transaction, self.programs.frozen_now.is_some(), context)
+                    .await?;
                 self.session.is_released |= transaction.releases();
                 Ok(Outcome::Done(Done::default()))
             }
@@ -422,7 +378,7 @@ impl Runner {
                 self.set_all(settings, &[], context).await?;
                 Ok(Outcome::Done(Done::default()))
             }
-            Statement::Call(call) => Box::pin(self.call(call, context, output)).await,
+            Statement::Call(call) => Box::pin(Interpreter::new(self).call(call, context, output)).await,
             _ => self.dispatch_boxed(statement, context, output).await,
         }
     }
@@ -445,32 +401,33 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         match &**statement {
             Statement::Analyze(tables) => {
-                self.commit().await?;
+                self.transaction.commit(&self.cx).await?;
                 for schema in tables.iter().filter_map(|(_, schema)| schema.as_ref()) {
                     Box::pin(self.analyze_vectors(schema)).await?;
                 }
                 self.run_query(statement, None, context, output).await
             }
             Statement::Signal(signal) => {
-                Ok(self.signal(signal, context).map(|()| Outcome::Done(Done::default()))?)
+                Ok(Interpreter::new(self).signal(signal, context).map(|()| Outcome::Done(Done::default()))?)
             }
             Statement::Diagnostics(get) => {
-                Box::pin(self.get_diagnostics(get, context)).await?;
+                Box::pin(Interpreter::new(self).get_diagnostics(get, context)).await?;
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Load(load) => {
                 // The statement cannot be bound again once the client has sent its file.
-                self.touch(true)?;
+                self.transaction.touch(&mut self.cx, true)?;
                 let entered = self.enter_statement();
-                let loaded = match Box::pin(self.hold_tables(statement)).await {
+                let loaded = match Box::pin(self.transaction.hold_tables(&self.cx, statement)).await {
                     Ok(()) => Box::pin(self.load(load, context, &mut *output.writer)).await,
                     Err(error) => Err(error.into()),
                 };
                 self.leave(entered, loaded).await
             }
             Statement::Define(define) => {
-                let defined = Box::pin(self.run_define(statement, define, context, output)).await;
-                Box::pin(self.unlock_change()).await;
+                let defined =
+                    Box::pin(SchemaChange::new(self).run_define(statement, define, context, output)).await;
+                Box::pin(self.schema_changes.unlock_change(&self.cx)).await;
                 defined
             }
             Statement::Use(name) => {
@@ -479,9 +436,9 @@ impl Runner {
             }
             Statement::Show(show) => {
                 if matches!(&**show, Show::Maintenance(..)) {
-                    self.commit().await?;
+                    self.transaction.commit(&self.cx).await?;
                 }
-                output.limit = self.select_limit().unwrap_or(u64::MAX);
+                output.limit = self.programs.select_limit(&self.cx).unwrap_or(u64::MAX);
                 self.show(show, context, output).await.map(|()| Outcome::Rows)
             }
             Statement::Account(account) => {
@@ -492,7 +449,7 @@ impl Runner {
                         | AccountStatement::Role(twofold_sql_accounts::role::RoleStatement::Activate(_))
                 );
                 if !changes_nothing {
-                    self.commit().await?;
+                    self.transaction.commit(&self.cx).await?;
                 }
                 Box::pin(self.administer(&account.statement, &account.clauses, context, output)).await
             }
@@ -547,7 +504,7 @@ impl Runner {
             .for_each(|setting| self.note_setting(setting));
         self.transaction.set_durability(self.session.durability);
         if self.session.autocommit && !autocommit {
-            self.commit().await?;
+            self.transaction.commit(&self.cx).await?;
         }
         Ok(())
     }
@@ -586,11 +543,6 @@ impl Runner {
                 Ok(())
             }
         }
-    }
-
-    /// Of requests that belong to no transaction.
-    pub(super) fn options(&self) -> Options {
-        self.handle().options(self.session.durability, self.deadline)
     }
 }
 

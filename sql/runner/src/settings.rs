@@ -6,12 +6,12 @@ use twofold_cluster_client::request::{Answer, Request};
 use twofold_proto::{catalog::sql_profile::SqlSettings, time::Time};
 use twofold_sql_bind::session::{ClusterSettings, ReplicationRole};
 
-use super::run::Runner;
+use crate::context::SessionContext;
 
 /// How long a thread's running sessions use the settings before one of them reads them again.
 const LIFETIME: Duration = Duration::from_millis(100);
 
-impl Runner {
+impl SessionContext {
     /// Updates the session's copy of the cluster settings before a statement that begins at `now`.
     pub(super) async fn update_settings(&mut self, now: Time) {
         self.session.cluster_version = self.handle().cluster_version();

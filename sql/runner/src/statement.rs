@@ -27,11 +27,12 @@ use twofold_sql_syntax::{
 use super::{
     Counter, Digest, Executed, Presence, Stop,
     accounts::revoked,
-    ddl::{alter::was_overtaken, views::Bound},
+    ddl::{SchemaChange, views::Bound},
     output::{Collected, Output},
     prepared::Prepared,
     run::{Outcome, Runner, error_warnings},
     thread::Plan,
+    transaction::table_wait::was_overtaken,
 };
 
 /// How often a statement is bound, while tables or primaries change under it.
@@ -301,7 +302,7 @@ impl Runner {
         }
         self.transaction.discard();
         let planned = self.planned(source, &[], self.version(), &mut None).await;
-        self.change_lock = None;
+        self.schema_changes.drop_lock();
         match planned.as_ref().map(|statement| &***statement) {
             Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
             _ => Err(revoked().into()),
@@ -432,23 +433,27 @@ impl Runner {
         match ImplicitCommit::of(parsed, &error) {
             ImplicitCommit::None => return Err(error),
             ImplicitCommit::Commit => {
-                self.check_writable()?;
-                self.commit().await?;
+                self.transaction.check_writable(&self.cx)?;
+                self.transaction.commit(&self.cx).await?;
             }
-            ImplicitCommit::CommitAndUnlock => self.commit_and_unlock().await?,
+            ImplicitCommit::CommitAndUnlock => self.transaction.commit_and_unlock(&mut self.cx).await?,
         }
         let awaited = Binder::new(&|_| None, &self.session, 0, parsed).awaited_before(&error);
         if awaited.is_empty() {
             return Err(error);
         }
         let names: Vec<String> = awaited.iter().map(TableName::catalog).collect();
-        match self.lock_named(&names, self.version().number, false).await {
+        match self
+            .schema_changes
+            .lock_named(&self.cx, &self.transaction.locks, &names, self.cx.version().number, false)
+            .await
+        {
             Err(error) if !was_overtaken(&error) => return Err(error),
             _ => {}
         }
         let bound = self.bind(parsed, values).await;
         if bound.is_err() {
-            self.unlock_change().await;
+            self.schema_changes.unlock_change(&self.cx).await;
         }
         bound
     }
@@ -482,7 +487,7 @@ impl Runner {
         let is_over = attempt.in_transaction && !self.transaction.is_open();
         let is_overtaken = match **statement {
             Statement::Define(_) => was_overtaken(error),
-            Statement::Load(_) => self.metadata.is_stale && !is_of_program(statement, error) && !is_over,
+            Statement::Load(_) => self.transaction.is_stale() && !is_of_program(statement, error) && !is_over,
             _ => false,
         };
         attempt.left -= 1;
@@ -502,7 +507,9 @@ impl Runner {
         if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
             return false;
         }
-        if *error == purge_in_progress() && Box::pin(self.await_purges(statement)).await.is_err() {
+        if *error == purge_in_progress()
+            && Box::pin(SchemaChange::new(self).await_purges(statement)).await.is_err()
+        {
             return false;
         }
         let Some(&wait) = CATALOG_WAITS.get(attempt.waits) else { return false };

@@ -20,13 +20,14 @@ use twofold_sql_exec::statement::Compiled;
 use twofold_sql_wire::result::ResultColumn;
 
 use super::{Outcome, Output, Runner, Stop, Writer};
+use crate::context::SessionContext;
 
 fn exceeded() -> SqlError {
     let text = "Query execution was interrupted, maximum statement execution time exceeded";
     SqlError::new(codes::QUERY_TIMEOUT, text)
 }
 
-impl Runner {
+impl SessionContext {
     /// How long a statement may run, if that is limited.
     pub(super) fn time_allowed(&self, statement: &Compiled) -> Option<Duration> {
         match **statement {
@@ -41,7 +42,9 @@ impl Runner {
             _ => Ok(()),
         }
     }
+}
 
+impl Runner {
     /// Runs a SELECT, and abandons it at `limit`.
     ///
     /// A lock request cannot be withdrawn without ending its transaction. In an open transaction it therefore stays queued, and the

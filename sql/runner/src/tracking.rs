@@ -10,6 +10,7 @@ use twofold_sql_bind::{
 use twofold_sql_wire::packet::Put;
 
 use super::{Runner, run::uses_tables};
+use crate::context::SessionContext;
 
 /// The types of entries in an OK.
 const VARIABLE: u8 = 0;
@@ -65,7 +66,7 @@ fn put_entry(out: &mut Vec<u8>, kind: u8, strings: &[&str]) {
     out.put_string(&data);
 }
 
-impl Runner {
+impl SessionContext {
     /// Begins to collect changes for [`Runner::take_changes`].
     pub fn track_changes(&mut self) {
         self.tracker = Some(Box::default());
@@ -107,11 +108,13 @@ impl Runner {
             activity: known.activity,
         });
     }
+}
 
+impl Runner {
     /// Called after each statement, also within stored programs.
     #[inline]
     pub(super) fn note_statement(&mut self, statement: &Statement, has_sent_rows: bool) {
-        let Some(tracker) = &mut self.tracker else { return };
+        let Some(tracker) = &mut self.cx.tracker else { return };
         let Some(TransactionInfo { activity, .. }) = &mut tracker.transaction else { return };
         tracker.is_pending = true;
         match statement {

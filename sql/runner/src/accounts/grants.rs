@@ -267,7 +267,7 @@ impl Runner {
         if holders.is_empty() {
             return Ok(());
         }
-        let entered = ours.enter();
+        let entered = ours.transaction.enter(&mut ours.cx);
         let revoked = async {
             for holder in &holders {
                 let Some(mut user) = ours.user(&holder.account).await? else { continue };

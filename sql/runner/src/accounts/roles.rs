@@ -43,7 +43,7 @@ impl Runner {
         let user = self.own_user();
         let chosen = RoleChoice::Only(user.roles.choose(choice, &user.account)?);
         if let Some(watch) = &mut self.watch {
-            watch.activate(chosen, &mut self.session.identity);
+            watch.activate(chosen, &mut self.cx.session.identity);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Stop, Watch,
-    ddl::define,
+    catalog::ensure,
     output::{Collected, Output},
     run::{Outcome, Runner},
     show::text_columns,
@@ -186,9 +186,9 @@ impl Runner {
             self.handle().reload_tls().ok_or_else(none)?.map_err(failed)?;
             return Ok(Outcome::Done(Default::default()));
         }
-        define::ensure(self.handle(), table).await?;
+        ensure(self.handle(), table).await?;
         let _keep_open = self.watch.as_ref().map(|watch| watch.keep_open());
-        let entered = ours.enter();
+        let entered = ours.transaction.enter(&mut ours.cx);
         let result = match (&change, statement) {
             (Some(change), _) => ours.change_grants(change, clauses, &identity, context).await,
             (_, AccountStatement::Role(other)) => ours.change_roles(other, clauses, &identity, context).await,

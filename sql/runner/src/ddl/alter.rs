@@ -31,23 +31,18 @@ use twofold_sql_bind::{
 };
 use twofold_sql_wire::result::ResultColumn;
 
-use super::{
-    define::{changed, check_database},
-    rebuild::Rebuild,
-};
+use super::{define::check_database, rebuild::Rebuild};
 use crate::{
-    MEMCACHED_TABLE, Output, Runner, Stop,
+    MEMCACHED_TABLE, Output, Stop,
+    catalog::changed,
     counters::{self, id_max},
+    ddl::SchemaChange,
     tasks::{Either, first},
+    transaction::table_wait::was_overtaken,
 };
 
 /// How often the build of a unique index looks for transactions that may hold it up.
 const WRITERS_CHECK: Duration = Duration::from_millis(100);
-
-/// Whether a schema change has had no effect because another one came first. It can be bound again.
-pub(crate) fn was_overtaken(error: &SqlError) -> bool {
-    error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::TableChanged)
-}
 
 /// Why an index is not made or dropped, in MySQL's words.
 fn of_index(error: Error, name: &str) -> SqlError {
@@ -77,7 +72,7 @@ fn note_keys(name: &TableName, context: &Context<'_>) {
     context.warnings.borrow_mut().push(Level::Note, SqlError::new(codes::NO_SUCH_OPTION, text));
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Runs ALTER TABLE. Returns the number of rows that were copied.
     pub(crate) async fn alter(
         &mut self,
@@ -146,7 +141,7 @@ impl Runner {
             _ = self.list_reused_indexes_last(&stored, old).await;
         }
         if self.stored_name(name) != *name {
-            self.rename_temporary(name, new_name);
+            self.runner.schema_changes.rename_temporary(&mut self.runner.cx, name, new_name);
         }
         if let Some(next) = alteration.next_id {
             self.reset_counter(&stored, next).await?;
@@ -201,7 +196,7 @@ impl Runner {
         }
         if let Some(index) = new.added_indexes().next() {
             // Indexes are built beside other transactions.
-            self.unlock_change().await;
+            self.runner.schema_changes.unlock_change(&self.runner.cx).await;
             let built = self.await_build(&renamed, index, index.entry_table_id().is_some()).await;
             if built.is_err() {
                 // The statement was killed or has timed out, and must leave nothing behind.
@@ -243,7 +238,7 @@ impl Runner {
         }
         let mut is_first = true;
         loop {
-            let mut wait = self.table_wait();
+            let mut wait = self.transaction.locks.table_wait(&self.cx);
             let writers = async {
                 handle.sleep(WRITERS_CHECK).await;
                 wait.for_writers(&[table], handle.wall_clock() as u64).await

@@ -12,7 +12,12 @@ use twofold_proto::{
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{AlterMethod, Define, ProgramDefinition};
 
-use crate::{run::Runner, table_locks::Gates, transaction::Open};
+use crate::{
+    context::SessionContext,
+    ddl::{SchemaChange, SchemaChanges},
+    run::Runner,
+    transaction::{Open, table_locks::Locks, table_wait::Gates},
+};
 
 /// Dropping it releases it.
 pub(crate) struct ChangeLock {
@@ -20,7 +25,7 @@ pub(crate) struct ChangeLock {
     open: Open,
 }
 
-impl Runner {
+impl SessionContext {
     /// The catalog names of the existing tables that a statement changes.
     pub(crate) fn changed_by(&self, define: &Define, catalog: &Tables) -> Vec<String> {
         let stored = |name: &TableName| self.stored_name(name).catalog();
@@ -56,12 +61,45 @@ impl Runner {
             | Define::DropViews { .. } => Vec::new(),
         }
     }
+}
+
+impl SchemaChange<'_> {
+    /// See [`SchemaChanges::lock_named`].
+    pub(super) async fn lock_named(
+        &mut self,
+        names: &[String],
+        bound: u64,
+        readers_pass: bool,
+    ) -> Result<(), SqlError> {
+        let Runner { cx, transaction, schema_changes, .. } = &mut *self.runner;
+        schema_changes.lock_named(cx, &transaction.locks, names, bound, readers_pass).await
+    }
+
+    /// Lets another session write the tables that the statement has locked. Returns whether that has borrowed the locks of LOCK TABLES,
+    /// which it must give back.
+    pub(super) async fn lend_locks(&mut self, assistant: &mut Runner) -> Result<bool, SqlError> {
+        let Some(ChangeLock { tables, open }) = self.schema_changes.lock.take() else { return Ok(false) };
+        let is_locked = |table: &TableId| self.transaction.locks.has(*table);
+        if !tables.iter().any(is_locked) {
+            assistant.transaction.locks = Locks::of_schema_change(self, &tables, open);
+            return Ok(false);
+        }
+        if !tables.iter().all(is_locked) {
+            return Err(SqlError::new(
+                codes::TABLE_NOT_LOCKED_FOR_WRITE,
+                "LOCK TABLES must lock both tables, or neither",
+            ));
+        }
+        open.end(self.handle(), End::Rollback).await?;
+        assistant.transaction.locks = std::mem::take(&mut self.transaction.locks);
+        Ok(true)
+    }
 
     /// Waits for the transactions that hold the tables of a schema change, and keeps others out. `bound` is the catalog version
     /// under which the statement was bound.
     ///
     /// # Errors
-    /// As [`Runner::take_locks`].
+    /// As [`TableWait::take_locks`](crate::transaction::table_wait::TableWait::take_locks).
     pub(crate) async fn lock_for_change(&mut self, define: &Define, bound: u64) -> Result<(), SqlError> {
         let names = self.changed_by(define, &self.handle().tables());
         // MySQL's other changes begin with an exclusive lock.
@@ -80,15 +118,19 @@ impl Runner {
         }
         Ok(())
     }
+}
 
-    /// Likewise, for those of these tables that exist. Keeps the present lock if it covers them.
+impl SchemaChanges {
+    /// Like [`SchemaChange::lock_for_change`], for those of these tables that exist. Keeps the present lock if it covers them.
     pub(crate) async fn lock_named(
         &mut self,
+        cx: &SessionContext,
+        held: &Locks,
         names: &[String],
         bound: u64,
         readers_pass: bool,
     ) -> Result<(), SqlError> {
-        let catalog = self.handle().tables();
+        let catalog = cx.handle().tables();
         let existing =
             names.iter().filter_map(|name| catalog.table(name).ok()).filter(|schema| !schema.is_hidden());
         let mut schemas: Vec<&Arc<Schema>> = existing.collect();
@@ -96,48 +138,32 @@ impl Runner {
         schemas.dedup_by_key(|schema| schema.id);
         let tables: Vec<TableId> = schemas.iter().map(|schema| schema.id).collect();
         let covers = |lock: &ChangeLock| tables.iter().all(|table| lock.tables.contains(table));
-        if tables.is_empty() || self.change_lock.as_ref().is_some_and(covers) {
+        if tables.is_empty() || self.lock.as_ref().is_some_and(covers) {
             return Ok(());
         }
-        self.unlock_change().await;
+        self.unlock_change(cx).await;
         let locks: Vec<_> = schemas.iter().map(|schema| (&***schema, LockMode::Exclusive)).collect();
         let gates = Gates { barred: Barred::All, bound, readers_pass };
-        let open = self.take_locks(&locks, gates, &mut self.table_wait()).await?;
-        self.change_lock = Some(ChangeLock { tables, open });
+        let open = held.table_wait(cx).take_locks(cx, &locks, gates).await?;
+        self.lock = Some(ChangeLock { tables, open });
         Ok(())
     }
 
-    /// Lets another session write the tables that the statement has locked. Returns whether that has borrowed the locks of LOCK TABLES,
-    /// which it must give back.
-    pub(super) async fn lend_locks(&mut self, assistant: &mut Runner) -> Result<bool, SqlError> {
-        let Some(ChangeLock { tables, open }) = self.change_lock.take() else { return Ok(false) };
-        let Some(locks) =
-            self.table_locks.as_ref().filter(|locks| tables.iter().any(|table| locks.has(*table)))
-        else {
-            assistant.table_locks = Some(self.as_table_locks(&tables, open));
-            return Ok(false);
-        };
-        if !tables.iter().all(|table| locks.has(*table)) {
-            return Err(SqlError::new(
-                codes::TABLE_NOT_LOCKED_FOR_WRITE,
-                "LOCK TABLES must lock both tables, or neither",
-            ));
-        }
-        open.end(self.handle(), End::Rollback).await?;
-        assistant.table_locks = self.table_locks.take();
-        Ok(true)
+    /// Releases the lock without waiting.
+    pub(crate) fn drop_lock(&mut self) {
+        self.lock = None;
     }
 
     /// Hands the lock over to a rebuild of this table.
     pub(crate) fn take_change_lock(&mut self, table: TableId) -> Option<Open> {
-        self.change_lock.take_if(|lock| lock.tables == [table]).map(|lock| lock.open)
+        self.lock.take_if(|lock| lock.tables == [table]).map(|lock| lock.open)
     }
 
     /// Releases the lock, if the statement still has it.
-    pub(crate) async fn unlock_change(&mut self) {
-        if let Some(lock) = self.change_lock.take() {
+    pub(crate) async fn unlock_change(&mut self, cx: &SessionContext) {
+        if let Some(lock) = self.lock.take() {
             // If it was lost, the data nodes have rolled back the transactions that came in.
-            _ = lock.open.end(self.handle(), End::Rollback).await;
+            _ = lock.open.end(cx.handle(), End::Rollback).await;
         }
     }
 }

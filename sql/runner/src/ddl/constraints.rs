@@ -29,8 +29,15 @@ use twofold_proto::{
 use twofold_sql_accounts::name::{TableName, quoted};
 use twofold_sql_bind::definitions::constraint::{self, Declaration, Scope, published};
 
-use super::define::changed;
-use crate::{Severity, Stop, handle::Handle, run::Runner, table_locks::is_stale, user_locks::OwnerLease};
+use crate::{
+    Severity, Stop,
+    catalog::changed,
+    ddl::SchemaChange,
+    handle::Handle,
+    run::Runner,
+    transaction::table_wait::{await_catalogs, is_stale},
+    user_locks::OwnerLease,
+};
 
 /// The name of each constraint, and whether it is a CHECK.
 fn constraint_names(constraints: &Constraints) -> impl Iterator<Item = (bool, &str)> {
@@ -101,7 +108,7 @@ fn orphan_query(child: &str, key: &ForeignKey, has_parent: bool) -> String {
     format!("SELECT 1 FROM {} c WHERE {} LIMIT 1", sql_name(child), conditions.join(" AND "))
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Calls `bind` with the current tables.
     pub(crate) fn in_constraint_scope<T>(&self, bind: impl FnOnce(Scope<'_>) -> T) -> T {
         let tables: Vec<Arc<Schema>> = self.handle().tables().schemas().cloned().collect();
@@ -249,7 +256,7 @@ impl Runner {
     async fn lease_constraints(&mut self, table: &Schema) -> Result<OwnerLease, SqlError> {
         let id = table.id.0.into();
         if OwnerLease::is_held(self.handle(), id).await? {
-            self.unlock_change().await;
+            self.runner.schema_changes.unlock_change(&self.runner.cx).await;
         }
         OwnerLease::acquire_id(self, id).await
     }
@@ -315,7 +322,7 @@ impl Runner {
         keys: &[&ForeignKey],
         checks: &[&Check],
     ) -> Result<(), SqlError> {
-        self.unlock_change().await;
+        self.runner.schema_changes.unlock_change(&self.runner.cx).await;
         let catalog = self.handle().tables();
         let parents = keys.iter().filter_map(|key| catalog.table(&key.parent).ok()).map(|parent| &**parent);
         let began = self.drain(table).await?;
@@ -352,7 +359,11 @@ impl Runner {
 
     /// Waits for the end of the transactions that have written to a table, and returns an epoch after it.
     async fn drain(&mut self, table: &Schema) -> Result<Epoch, SqlError> {
-        let handle = self.locking_handle(WhenLocked::Wait).unwrap_or_else(|| self.handle().clone());
+        let handle = self
+            .transaction
+            .locks
+            .locking_handle(&self.cx, WhenLocked::Wait)
+            .unwrap_or_else(|| self.handle().clone());
         let (mut attempts, mut stale_since) = (0, None);
         loop {
             self.breathe().await?;
@@ -364,7 +375,7 @@ impl Runner {
                     attempts += 1
                 }
                 Err(error) if is_stale(&error) => {
-                    self.await_catalogs([table], &mut stale_since, error).await?
+                    await_catalogs(self, [table], &mut stale_since, error).await?
                 }
                 result => return Ok(result?),
             }

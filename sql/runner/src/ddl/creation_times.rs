@@ -21,8 +21,7 @@ use twofold_proto::{
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_exec::KEYS_AT_ONCE;
 
-use super::define::changed;
-use crate::{Runner, counters::returned_number};
+use crate::{catalog::changed, context::SessionContext, counters::returned_number};
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -39,7 +38,7 @@ fn key_of(catalog: &Tables, name: &str) -> Option<TableId> {
     catalog.definitions().table(name).map(|table| table.first_id.unwrap_or(table.id))
 }
 
-impl Runner {
+impl SessionContext {
     /// Records the tables of these names that have appeared or gone since the catalog `before`.
     pub(super) async fn update_creation_times(&self, before: &Tables, names: &[String]) {
         let after = self.handle().tables();

@@ -7,8 +7,7 @@ use std::{
     time::Duration,
 };
 
-use twofold_cluster_client::request::{Answer, Operations, Options, Request};
-use twofold_cluster_client::tables::Awaited;
+use twofold_cluster_client::request::{Operations, Options};
 use twofold_expr::{
     collation,
     error::{SqlError, codes},
@@ -45,11 +44,14 @@ use twofold_sql_bind::{
 use twofold_sql_exec::statement::Compiled;
 use twofold_sql_wire::result::Done;
 
-use super::partitions::purged_tables;
+use super::{partitions::purged_tables, programs::check_body};
 use crate::{
-    Outcome, Output, Stop, counters,
+    Outcome, Output, Stop,
+    catalog::{changed, ensure},
+    context::SessionContext,
+    counters,
+    ddl::SchemaChange,
     handle::Handle,
-    programs::check_body,
     run::{Runner, is_own},
 };
 
@@ -69,53 +71,6 @@ fn databases_table() -> Table {
         ],
         vec![0],
     )
-}
-
-/// The table of this definition, which is made if it is missing. One that an earlier version has made gets the columns that it lacks.
-pub(crate) async fn ensure(handle: &Handle, table: fn() -> Table) -> Result<Arc<Schema>, SqlError> {
-    let table = table();
-    let name = table.name.clone();
-    loop {
-        if let Ok(schema) = handle.tables().table(&name).cloned() {
-            let Some(missing @ [first, ..]) = table.columns.get(schema.columns.len()..) else {
-                return Ok(schema);
-            };
-            let change = CatalogChange::AddColumns { table: name, columns: missing.to_vec() };
-            match changed(handle, change).await {
-                // Another one was faster.
-                Err(error) if error.code == ErrorCode::ColumnExists => {}
-                other => other?,
-            }
-            return Ok(handle.wait_until(&schema, Awaited::Column(&first.name)).await?);
-        }
-        match create(handle, table.clone()).await {
-            Ok(()) => {}
-            // Another one was faster; its catalog is on its way.
-            Err(error) if error.code == ErrorCode::TableExists => {
-                handle.sleep(Duration::from_millis(1)).await;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
-async fn create(handle: &Handle, table: Table) -> Result<(), Error> {
-    changed(handle, CatalogChange::CreateTable(table)).await
-}
-
-/// Changes the catalog, and waits until all know of it here.
-pub(crate) async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
-    match handle.submit(Request::Change(change.into())).await {
-        Answer::Catalog(version) => {
-            handle.wait_for(version).await;
-            Ok(())
-        }
-        Answer::Failed(failure) => Err(failure.error),
-        other => Err(Error::new(
-            ErrorCode::Internal,
-            format!("unexpected response to a catalog change: {other:?}"),
-        )),
-    }
 }
 
 /// Drops those of several objects that still exist. That is atomic, unless there are too many.
@@ -225,7 +180,7 @@ fn check_missing(missing: Vec<&TableName>, if_exists: bool, context: &Context<'_
     Ok(())
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Runs a schema change as a statement.
     pub(crate) async fn run_define(
         &mut self,
@@ -234,16 +189,16 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
-        self.check_writable()?;
+        self.transaction.check_writable(&self.cx)?;
         self.check_cluster_writable(statement)?;
-        self.check_table_locks(statement)?;
+        self.runner.transaction.check_table_locks(&self.runner.cx, statement)?;
         if let Define::Program(definition) = define
             && self.transaction.is_open()
         {
             check_body(definition)?;
         }
         if define.commits() {
-            self.commit().await?;
+            self.runner.transaction.commit(&self.runner.cx).await?;
         }
         for (level, warning) in &statement.warnings {
             context.warnings.borrow_mut().push(*level, warning.clone());
@@ -252,7 +207,7 @@ impl Runner {
         if matches!(define, Define::Alter(_) | Define::Optimize(_))
             && purged_tables(statement).next().is_some()
         {
-            self.unlock_change().await;
+            self.runner.schema_changes.unlock_change(&self.runner.cx).await;
             self.await_purges(statement).await?;
             return Err(purge_in_progress().into());
         }
@@ -278,7 +233,7 @@ impl Runner {
         }
         names.retain(|name| !Purpose::of(name).is_hidden());
         self.update_creation_times(&before, &names).await;
-        self.update_table_locks();
+        self.runner.transaction.locks.update_table_locks(&self.runner.cx);
         defined
     }
 
@@ -312,34 +267,6 @@ impl Runner {
                 Ok(Outcome::Done(done))
             }
         }
-    }
-
-    /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
-    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
-        let mut names = databases_of_tables(self.handle());
-        names.extend([twofold_sql_accounts::name::OWN_DATABASE.into(), INFORMATION.into()]);
-        let by_default = |name| (name, collation::DEFAULT);
-        let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
-        if self.handle().tables().table(DATABASES).is_ok() {
-            // The executor scans with one request per worker. A plain scan of this table takes one per partition.
-            let mut ours = Runner::of_ours(self.thread.clone());
-            let rows = Box::pin(ours.on_ours(SELECT_DATABASES, &[])).await.map_err(|stop| match stop {
-                Stop::Failed(error) => error,
-                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
-            })?;
-            for row in rows {
-                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
-            }
-        }
-        let sees_all = self.session.identity.grants.has(Privilege::ShowDatabases);
-        Ok(databases.into_iter().filter(|(name, _)| sees_all || self.session.permit(name).is_ok()).collect())
-    }
-
-    /// The tables on which the user has a privilege.
-    pub(crate) fn permitted_tables(&self) -> Vec<(TableName, Arc<Schema>)> {
-        let mut tables = twofold_sql_bind::system::lock_waits::all_tables(&self.handle().tables());
-        tables.retain(|(name, _)| self.session.identity.grants.shows_table(&name.database, &name.table));
-        tables
     }
 
     async fn create_database(
@@ -479,13 +406,17 @@ impl Runner {
                 let removals = self.removals(stored.into_iter().map(TableName::catalog))?;
                 self.check_restart()?;
                 drop_all(&handle, removals).await?;
-                temporary.into_iter().for_each(|name| self.drop_temporary(name));
+                temporary
+                    .into_iter()
+                    .for_each(|name| self.runner.schema_changes.drop_temporary(&mut self.runner.cx, name));
                 Ok(0)
             }
             Define::DropTemporary { names, if_exists } => {
                 let missing = names.iter().filter(|name| self.stored_name(name) == **name);
                 check_missing(missing.collect(), *if_exists, context)?;
-                names.iter().for_each(|name| self.drop_temporary(name));
+                names
+                    .iter()
+                    .for_each(|name| self.runner.schema_changes.drop_temporary(&mut self.runner.cx, name));
                 Ok(0)
             }
             Define::Program(definition) => {
@@ -523,17 +454,6 @@ impl Runner {
         Ok(collation)
     }
 
-    /// Waits for something that others do. Meanwhile the statement can be killed.
-    pub(crate) async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
-        let mut what = pin!(what);
-        loop {
-            match self.handle().timeout(BREATH, &mut what).await {
-                Some(done) => return Ok(done),
-                None => self.breathe().await?,
-            }
-        }
-    }
-
     /// Replaces a table by an empty one. Its AUTO_INCREMENT counter starts again, because counters belong to table IDs.
     pub(super) async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
         let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
@@ -545,11 +465,54 @@ impl Runner {
             other => other?,
         }
         if let Ok(new) = self.handle().tables().table(&name.catalog()) {
-            self.move_table_lock(schema.id, new.id);
+            self.transaction.locks.move_table_lock(schema.id, new.id);
         }
         // The data nodes have passed the statement's lock on to the new table as well.
-        self.unlock_change().await;
+        self.runner.schema_changes.unlock_change(&self.runner.cx).await;
         counters::discard(self.handle(), &schema).await;
         Ok(0)
+    }
+}
+
+impl Runner {
+    /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
+    pub(crate) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
+        let mut names = databases_of_tables(self.handle());
+        names.extend([twofold_sql_accounts::name::OWN_DATABASE.into(), INFORMATION.into()]);
+        let by_default = |name| (name, collation::DEFAULT);
+        let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
+        if self.handle().tables().table(DATABASES).is_ok() {
+            // The executor scans with one request per worker. A plain scan of this table takes one per partition.
+            let mut ours = Runner::of_ours(self.thread.clone());
+            let rows = Box::pin(ours.on_ours(SELECT_DATABASES, &[])).await.map_err(|stop| match stop {
+                Stop::Failed(error) => error,
+                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
+            })?;
+            for row in rows {
+                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
+            }
+        }
+        let sees_all = self.session.identity.grants.has(Privilege::ShowDatabases);
+        Ok(databases.into_iter().filter(|(name, _)| sees_all || self.session.permit(name).is_ok()).collect())
+    }
+
+    /// Waits for something that others do. Meanwhile the statement can be killed.
+    pub(crate) async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
+        let mut what = pin!(what);
+        loop {
+            match self.handle().timeout(BREATH, &mut what).await {
+                Some(done) => return Ok(done),
+                None => self.breathe().await?,
+            }
+        }
+    }
+}
+
+impl SessionContext {
+    /// The tables on which the user has a privilege.
+    pub(crate) fn permitted_tables(&self) -> Vec<(TableName, Arc<Schema>)> {
+        let mut tables = twofold_sql_bind::system::lock_waits::all_tables(&self.handle().tables());
+        tables.retain(|(name, _)| self.session.identity.grants.shows_table(&name.database, &name.table));
+        tables
     }
 }

@@ -22,9 +22,12 @@ use twofold_proto::{
 };
 use twofold_sql_accounts::name::TableName;
 
-use super::define::changed;
 use crate::{
-    Runner, Severity, Thread, counters,
+    Severity, Thread,
+    catalog::changed,
+    context::SessionContext,
+    counters,
+    ddl::{SchemaChange, SchemaChanges},
     tasks::{Sender, channel},
     user_locks::OwnerLease,
 };
@@ -60,7 +63,7 @@ impl HiddenTable {
     }
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Reserves a hidden name in a database, without creating a table. `is_logged` is whether the binary log must have the
     /// table's rows if it is published.
     pub(crate) async fn reserve_hidden(
@@ -68,13 +71,14 @@ impl Runner {
         database: &str,
         is_logged: bool,
     ) -> Result<HiddenTable, SqlError> {
-        let lease = match self.hidden_names.lease.upgrade() {
+        let lease = match self.schema_changes.hidden_names.lease.upgrade() {
             Some(lease) => lease,
             None => Rc::new(OwnerLease::acquire(self).await?),
         };
-        self.hidden_names = HiddenNames { lease: Rc::downgrade(&lease), count: self.hidden_names.count + 1 };
+        self.schema_changes.hidden_names =
+            HiddenNames { lease: Rc::downgrade(&lease), count: self.schema_changes.hidden_names.count + 1 };
         let is_omitted = !is_logged && self.handle().tables().binary_log().is_some();
-        let number = self.hidden_names.count + if is_omitted { UNLOGGED_NUMBERS } else { 0 };
+        let number = self.schema_changes.hidden_names.count + if is_omitted { UNLOGGED_NUMBERS } else { 0 };
         let name = TableName { database: database.to_owned(), table: hidden_name(lease.id, number) };
         let (_dropped, dropped) = channel();
         let (thread, catalog_name) = (self.thread.clone(), name.catalog());
@@ -99,11 +103,13 @@ impl Runner {
         changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
         Ok(hidden)
     }
+}
 
+impl SchemaChanges {
     /// Whether this session's statements can use the table with this catalog name. Internal sessions can use all.
-    pub(crate) fn can_see(&self, name: &str) -> bool {
+    pub(crate) fn can_see(&self, cx: &SessionContext, name: &str) -> bool {
         Purpose::of(name).owner().is_none_or(|owner| {
-            self.presence.number() == 0
+            cx.presence.number() == 0
                 || self.hidden_names.lease.upgrade().is_some_and(|lease| lease.id == owner)
         })
     }

@@ -21,7 +21,7 @@ use twofold_sql_bind::{
 };
 use twofold_sql_exec::statement::Compiled;
 
-use crate::{Runner, Severity, Stop};
+use crate::{Runner, Severity, Stop, ddl::SchemaChange};
 
 /// The condition for a truncation of every partition. As in MySQL, only that restarts the AUTO_INCREMENT counter.
 const ALL_ROWS: &str = "TRUE";
@@ -39,7 +39,7 @@ pub(crate) fn purged_tables(statement: &Compiled) -> impl Iterator<Item = &Arc<S
     tables.filter(|table| table.purge.is_some())
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Runs an ALTER TABLE that concerns the rows of partitions. Returns the number of rows that were copied.
     pub(super) async fn alter_partitions(
         &mut self,
@@ -72,7 +72,10 @@ impl Runner {
         let is_borrowed = self.lend_locks(&mut assistant).await?;
         let result = match work {
             PartitionWork::Check(condition) => {
-                match assistant.has_row(&alteration.name, &format!("NOT {condition}")).await {
+                match SchemaChange::new(&mut assistant)
+                    .has_row(&alteration.name, &format!("NOT {condition}"))
+                    .await
+                {
                     Ok(true) => Err(twofold_sql_exec::uncovered_rows().into()),
                     Ok(false) => self.alter(alteration, context).await,
                     Err(stop) => Err(stop),
@@ -96,20 +99,10 @@ impl Runner {
             }
         };
         if is_borrowed {
-            self.table_locks = assistant.table_locks.take();
+            self.transaction.locks = std::mem::take(&mut assistant.transaction.locks);
         }
         assistant.reset().await;
         result
-    }
-
-    /// A session with all privileges that stores rows unchanged. Its commits do not wait for the disks.
-    pub(crate) fn assistant(&self) -> Runner {
-        let mut assistant = Runner::of_ours(self.thread.clone());
-        let session = &mut assistant.session;
-        (session.duty, session.is_replica, session.durability) =
-            (Duty::Partitions, self.session.is_replica, Some(Durability::Memory));
-        session.use_sql_mode(SqlMode::parse("NO_AUTO_VALUE_ON_ZERO", drop).unwrap_or_default());
-        assistant
     }
 
     async fn has_row(&mut self, table: &TableName, condition: &str) -> Result<bool, Stop> {
@@ -131,7 +124,7 @@ impl Runner {
     ) -> Result<(), Stop> {
         let TableAlteration { name, old, .. } = alteration;
         let (table, condition) = (qualified(name), &purge.condition);
-        let is_referenced = assistant.prepare_foreign_keys(old, purge).await?;
+        let is_referenced = SchemaChange::new(assistant).prepare_foreign_keys(old, purge).await?;
         if is_referenced {
             // A foreign key can refuse a deletion, and the purge must not fail.
             assistant.collect("BEGIN").await?;
@@ -153,14 +146,14 @@ impl Runner {
         // The action of a foreign key could move a row into the purge, or out of it.
         let has_parent = !old.constraints().declared.foreign_keys.is_empty();
         if !is_referenced && !has_parent && !resets_counter && !is_borrowed {
-            _ = assistant.unlock_tables().await;
+            _ = assistant.transaction.locks.unlock_tables(&mut assistant.cx).await;
         }
 
         let purged = async {
             // The lock only avoids duplicate work, and cannot be taken while memory is full.
             _ = assistant.lock_upkeep(old, 0).await;
             for attempts_left in (0..PURGE_ATTEMPTS).rev() {
-                match assistant.purge(name, &|| Ok(())).await {
+                match SchemaChange::new(assistant).purge(name, &|| Ok(())).await {
                     Err(_) if attempts_left > 0 => assistant.handle().sleep(PURGE_PAUSE).await,
                     result => {
                         result?;
@@ -169,8 +162,8 @@ impl Runner {
                 }
             }
             if resets_counter {
-                assistant.check_locks_held()?;
-                assistant.reset_counter(name, 1).await?;
+                assistant.transaction.check_locks_held(&assistant.cx)?;
+                SchemaChange::new(assistant).reset_counter(name, 1).await?;
             }
             Ok(())
         };
@@ -214,7 +207,7 @@ impl Runner {
 
     /// Waits until the tables of a statement have other definitions than those with a purge, at most for `lock_wait_timeout`.
     pub(crate) async fn await_purges(&mut self, statement: &Compiled) -> Result<(), SqlError> {
-        let (handle, wait) = (self.handle().clone(), self.table_wait());
+        let (handle, wait) = (self.handle().clone(), self.transaction.locks.table_wait(&self.cx));
         loop {
             let catalog = handle.tables();
             let is_current =
@@ -239,7 +232,7 @@ impl Runner {
         condition: &str,
         other: &TableName,
     ) -> Result<(), Stop> {
-        if assistant.has_row(other, &format!("NOT ({condition})")).await? {
+        if SchemaChange::new(assistant).has_row(other, &format!("NOT ({condition})")).await? {
             return Err(SqlError::new(
                 codes::ROW_OUTSIDE_PARTITION,
                 "Found a row that does not match the partition",
@@ -269,6 +262,18 @@ impl Runner {
             assistant.collect(&statement).await?;
         }
         Ok(())
+    }
+}
+
+impl Runner {
+    /// A session with all privileges that stores rows unchanged. Its commits do not wait for the disks.
+    pub(crate) fn assistant(&self) -> Runner {
+        let mut assistant = Runner::of_ours(self.thread.clone());
+        let session = &mut assistant.session;
+        (session.duty, session.is_replica, session.durability) =
+            (Duty::Partitions, self.session.is_replica, Some(Durability::Memory));
+        session.use_sql_mode(SqlMode::parse("NO_AUTO_VALUE_ON_ZERO", drop).unwrap_or_default());
+        assistant
     }
 }
 

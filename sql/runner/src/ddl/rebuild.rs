@@ -33,13 +33,17 @@ use twofold_sql_syntax::parse;
 
 use crate::{
     Severity, Stop, counters,
+    ddl::SchemaChange,
     run::Runner,
-    table_locks::{Gates, request_for},
-    transaction::{metadata_locks::Encoder, snapshot::OpenSnapshot},
+    transaction::{
+        metadata_locks::Encoder,
+        snapshot::OpenSnapshot,
+        table_wait::{Gates, request_for},
+    },
 };
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
-pub(crate) const LAST_PASS_ROWS: usize = 2000;
+const LAST_PASS_ROWS: usize = 2000;
 
 /// How often a rebuild begins before a node failure or a lapsed lease fails its statement.
 const ATTEMPTS: u32 = 4;
@@ -60,7 +64,7 @@ pub(crate) struct Rebuild {
     pub next_id: Option<u64>,
 }
 
-impl Runner {
+impl SchemaChange<'_> {
     /// Replaces a table by a converted copy, and returns the number of its rows. On failure the table is unchanged.
     pub(crate) async fn rebuild(&mut self, rebuild: Rebuild, context: &Context<'_>) -> Result<u64, Stop> {
         let handle = self.handle().clone();
@@ -105,7 +109,7 @@ impl Runner {
             self.await_open(rebuild.old.id).await?;
             self.breathe().await?;
         };
-        self.move_table_lock(rebuild.old.id, shadow.id);
+        self.transaction.locks.move_table_lock(rebuild.old.id, shadow.id);
         counters::discard(&handle, &rebuild.old).await;
         self.await_open(shadow.id).await?;
         Ok(rows as u64)
@@ -134,7 +138,7 @@ impl Runner {
         shadow: &Arc<Schema>,
         context: &Context<'_>,
     ) -> Result<usize, SqlError> {
-        let (now, parsed) = (self.statement_time(), parse("DO 0")?);
+        let (now, parsed) = (self.programs.statement_time(&self.cx), parse("DO 0")?);
         let (conversion, coverage) = {
             let binder = Binder::new(&|_| None, &self.session, now, &parsed);
             let conversion = binder.row_conversion(&rebuild.old, shadow, &rebuild.copied);
@@ -154,17 +158,17 @@ impl Runner {
             conversion,
             swap,
             blocks_writes,
-            last_pass_rows: self.last_pass_rows,
+            last_pass_rows: self.schema_changes.last_pass_rows.unwrap_or(LAST_PASS_ROWS),
             now,
         };
-        let held = self.take_change_lock(rebuild.old.id);
+        let held = self.schema_changes.take_change_lock(rebuild.old.id);
         self.transaction.adopt(held);
         let (old, lock) = (&rebuild.old, if self.transaction.is_open() { Lock::Initial } else { Lock::None });
         let rows = steps
             .run_checking(
                 coverage.as_ref(),
                 context,
-                &mut Host { runner: self, old, shadow, lock, next_id: rebuild.next_id },
+                &mut Host { runner: self.runner, old, shadow, lock, next_id: rebuild.next_id },
             )
             .await;
         // A system restart can bring back rows that the copy had deleted from the shadow.
@@ -235,7 +239,7 @@ struct Host<'r> {
 impl Host<'_> {
     /// Keeps other sessions waiting only for as long as the present step needs.
     async fn adjust_lock(&mut self, progress: Progress) -> Result<(), SqlError> {
-        let is_long = matches!(progress, Progress::Copying(rows) if rows > self.runner.last_pass_rows);
+        let is_long = matches!(progress, Progress::Copying(rows) if rows > self.runner.schema_changes.last_pass_rows.unwrap_or(LAST_PASS_ROWS));
         let gate = |barred| MetadataRequest::Gate { barred, admits_before: 0 };
         let (lock, requests) = match self.lock {
             Lock::Initial if is_long => {
@@ -250,9 +254,9 @@ impl Host<'_> {
             _ => return Ok(()),
         };
         self.lock = lock;
-        let mut wait = self.runner.table_wait();
+        let mut wait = self.runner.transaction.locks.table_wait(&self.runner.cx);
         for request in requests {
-            let open = self.runner.transaction.adopted().ok_or_else(lost_lock)?;
+            let open = self.runner.transaction.current().ok_or_else(lost_lock)?;
             let result = wait.run(open, &[request_for(self.old, request)], Encoder::default()).await;
             result.map_err(|failure| self.runner.wait_failed(failure))?;
         }
@@ -299,10 +303,8 @@ impl RebuildHost for Host<'_> {
         Box::pin(async move {
             if std::mem::replace(&mut self.lock, Lock::Full) == Lock::None {
                 let (locks, bound) = ([(table, LockMode::Exclusive)], self.runner.version().number);
-                let open = self
-                    .runner
-                    .take_locks(&locks, Gates::of(Barred::All, bound), &mut self.runner.table_wait())
-                    .await?;
+                let mut wait = self.runner.transaction.locks.table_wait(self.runner);
+                let open = wait.take_locks(self.runner, &locks, Gates::of(Barred::All, bound)).await?;
                 self.runner.transaction.adopt(Some(open));
             }
             Ok(())
@@ -311,7 +313,11 @@ impl RebuildHost for Host<'_> {
 
     fn unlock(&mut self) -> Pending<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            if self.runner.transaction.is_open() { self.runner.commit().await } else { Err(lost_lock()) }
+            if self.runner.transaction.is_open() {
+                self.runner.transaction.commit(&self.runner.cx).await
+            } else {
+                Err(lost_lock())
+            }
         })
     }
 
@@ -336,8 +342,8 @@ impl RebuildHost for Host<'_> {
             self.adjust_lock(progress).await?;
             // The shadow refuses locks once its table is closed.
             if progress == Progress::Swapping {
-                self.runner.await_large_values(self.old).await?;
-                self.runner.lock_copy(self.old.id, self.shadow).await?;
+                SchemaChange::new(self.runner).await_large_values(self.old).await?;
+                self.runner.transaction.locks.lock_copy(&self.runner.cx, self.old.id, self.shadow).await?;
             }
             // A real wait for the lock sets its own state.
             if progress != Progress::Locking {

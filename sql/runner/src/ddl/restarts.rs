@@ -3,10 +3,7 @@
 //! The cluster client holds a destructive change back until all earlier commits are on disk. It cannot know of a restart that
 //! has ended before it gets the change.
 
-use twofold_cluster_client::{
-    client::check_restart,
-    request::{Answer, Request},
-};
+use twofold_cluster_client::request::{Answer, Request};
 use twofold_expr::error::SqlError;
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -14,14 +11,9 @@ use twofold_proto::{
     message::{Outcome, Status},
 };
 
-use crate::Runner;
+use crate::context::SessionContext;
 
-impl Runner {
-    /// Fails if the cluster has restarted since the running statement began.
-    pub(crate) fn check_restart(&self) -> Result<(), Error> {
-        check_restart(self.began_after, self.handle().system_restart())
-    }
-
+impl SessionContext {
     /// Waits until the committed rows are durable, and returns their epoch. `None` means that a system restart rolled it back.
     pub(super) async fn await_durability(&self) -> Result<Option<Epoch>, SqlError> {
         let (_, epoch) = self.handle().open_snapshot(TableSet::EMPTY, true).await?;

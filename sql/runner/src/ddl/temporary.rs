@@ -17,7 +17,11 @@ use twofold_sql_syntax::parse_in;
 use twofold_sql_wire::result::Done;
 
 use super::hidden::HiddenTable;
-use crate::{Outcome, Output, Runner, Stop};
+use crate::{
+    Outcome, Output, Runner, Stop,
+    context::SessionContext,
+    ddl::{SchemaChange, SchemaChanges},
+};
 
 /// The most temporary tables of one session.
 const TEMPORARY_MAX: usize = 1024;
@@ -40,49 +44,61 @@ pub(crate) fn unhide(error: &mut SqlError, hidden: &TableName, name: &TableName)
     }
 }
 
-impl Runner {
-    /// The name under which the catalog has a table that this session's statements name.
-    pub(crate) fn stored_name(&self, name: &TableName) -> TableName {
-        self.temporary.by_name.get(name).map_or(name, |hidden| &hidden.name).clone()
-    }
-
+impl SchemaChanges {
     /// Changes the temporary tables, and tells the binder.
-    fn with_temporary<T>(&mut self, change: impl FnOnce(&mut TemporaryTables) -> T) -> T {
+    fn with_temporary<T>(
+        &mut self,
+        cx: &mut SessionContext,
+        change: impl FnOnce(&mut TemporaryTables) -> T,
+    ) -> T {
         let result = change(&mut self.temporary);
         let names =
             self.temporary.by_name.iter().map(|(name, hidden)| (name.catalog(), hidden.name.catalog()));
         let names: BTreeMap<String, String> = names.collect();
         let names = (!names.is_empty()).then(|| Arc::new(names));
-        if self.session.temporary_tables != names {
-            self.session.temporary_tables = names;
-            self.note_change();
+        if cx.session.temporary_tables != names {
+            cx.session.temporary_tables = names;
+            cx.note_change();
         }
         result
     }
 
+    /// Drops the session's temporary tables, before its variables are reset.
+    pub(crate) fn drop_all_temporary(&mut self) {
+        self.temporary = TemporaryTables::default();
+    }
+
     /// Drops the temporary table of this name, if there is one.
-    pub(crate) fn drop_temporary(&mut self, name: &TableName) {
-        self.with_temporary(|tables| tables.dropped.extend(tables.by_name.remove(name)));
+    pub(crate) fn drop_temporary(&mut self, cx: &mut SessionContext, name: &TableName) {
+        self.with_temporary(cx, |tables| tables.dropped.extend(tables.by_name.remove(name)));
     }
 
     /// Gives a temporary table a name that no other has.
-    pub(crate) fn rename_temporary(&mut self, from: &TableName, to: &TableName) {
-        self.with_temporary(|tables| {
+    pub(crate) fn rename_temporary(&mut self, cx: &mut SessionContext, from: &TableName, to: &TableName) {
+        self.with_temporary(cx, |tables| {
             let renamed = tables.by_name.remove(from).map(|hidden| (to.clone(), hidden));
             tables.by_name.extend(renamed);
         });
     }
+}
 
+impl Runner {
     /// After every statement: removes the tables that no transaction needs, and puts the others' names into its error.
     pub(crate) fn settle_temporary(&mut self, result: &mut Result<Outcome, Stop>) {
         if !self.transaction.is_open() {
-            self.temporary.dropped.clear();
+            self.schema_changes.temporary.dropped.clear();
         }
         if let Err(Stop::Failed(error)) = result {
-            self.temporary.by_name.iter().for_each(|(name, hidden)| unhide(error, &hidden.name, name));
+            self.schema_changes
+                .temporary
+                .by_name
+                .iter()
+                .for_each(|(name, hidden)| unhide(error, &hidden.name, name));
         }
     }
+}
 
+impl SchemaChange<'_> {
     /// CREATE TEMPORARY TABLE, CREATE TABLE … SELECT, or both at once.
     pub(crate) async fn create_via_hidden(
         &mut self,
@@ -93,7 +109,7 @@ impl Runner {
         let HiddenCreation { name, is_temporary, if_not_exists, .. } = creation;
         let tables = self.handle().tables();
         let exists = match is_temporary {
-            true => self.temporary.by_name.contains_key(name),
+            true => self.schema_changes.temporary.by_name.contains_key(name),
             false => tables.table(&name.catalog()).is_ok() || tables.view(&name.catalog()).is_some(),
         };
         let result = match exists {
@@ -115,7 +131,10 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Done, Stop> {
-        if *is_temporary && self.temporary.by_name.len() + self.temporary.dropped.len() >= TEMPORARY_MAX {
+        if *is_temporary
+            && self.schema_changes.temporary.by_name.len() + self.schema_changes.temporary.dropped.len()
+                >= TEMPORARY_MAX
+        {
             let text = format!(
                 "A session can have at most {TEMPORARY_MAX} temporary tables, including those dropped in its transaction"
             );
@@ -139,7 +158,9 @@ impl Runner {
         }
         match &mut filled {
             Ok(_) if *is_temporary => {
-                drop(self.with_temporary(|tables| tables.by_name.insert(name.clone(), hidden)))
+                drop(self.runner.schema_changes.with_temporary(&mut self.runner.cx, |tables| {
+                    tables.by_name.insert(name.clone(), hidden)
+                }))
             }
             Ok(_) => {
                 let rename = Redefinition::rename(&*hidden.schema()?, name.catalog());
@@ -149,7 +170,7 @@ impl Runner {
                 if let Stop::Failed(error) = stop {
                     unhide(error, &hidden.name, name);
                 }
-                self.temporary.dropped.push(hidden);
+                self.schema_changes.temporary.dropped.push(hidden);
             }
         }
         filled

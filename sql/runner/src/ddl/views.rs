@@ -22,9 +22,11 @@ use twofold_sql_bind::{
 use twofold_sql_exec::{Origin, statement::Compiled};
 use twofold_sql_syntax::{Parsed, parse, program::codes::NO_SUCH_DEFINER};
 
-use super::define::{changed, check_database};
+use super::define::check_database;
 use crate::{
     MEMCACHED_TABLE, Runner,
+    catalog::changed,
+    ddl::SchemaChange,
     programs::{Lookup, no_such_definer},
 };
 
@@ -56,13 +58,13 @@ impl Runner {
         let used = RefCell::new(BTreeMap::new());
         let find_table = |name: &str| {
             programs.note_table(name);
-            let schema = tables.table(name).ok().filter(|_| self.can_see(name))?;
+            let schema = tables.table(name).ok().filter(|_| self.schema_changes.can_see(&self.cx, name))?;
             used.borrow_mut().entry(schema.id).or_insert_with(|| schema.clone());
             Some(schema.clone())
         };
         let find_view = |name: &str| tables.view(name).cloned();
         let views = Views::new(&find_view, definers);
-        let binder = Binder::new(&find_table, &self.session, self.statement_time(), parsed)
+        let binder = Binder::new(&find_table, &self.session, self.programs.statement_time(&self.cx), parsed)
             .with_values(values)
             .with_views(&views)
             .with_programs(&programs)
@@ -119,7 +121,7 @@ impl Runner {
                 return bound;
             }
             for account in missing {
-                let grants = match (self.definer_grants(&account).await?, lent) {
+                let grants = match (self.programs.definer_grants(&self.cx, &account).await?, lent) {
                     (own, Some(lent)) => Arc::new(lent.clone().with(&own.unwrap_or_default())),
                     (own, None) => own.ok_or_else(|| self.orphaned(&account))?,
                 };
@@ -136,49 +138,6 @@ impl Runner {
         }
         let text = format!("Access denied for user {}: the view's definer does not exist", identity.account);
         SqlError::new(codes::ACCESS_DENIED, text)
-    }
-
-    /// CREATE VIEW and ALTER VIEW.
-    pub(crate) async fn create_view(&self, view: &SqlView, replace: bool) -> Result<(), SqlError> {
-        let name = TableName::from_catalog(&view.name);
-        check_database(self.handle(), &name.database).await?;
-        let exists = || match replace {
-            true => wrong_object(&name, "VIEW"),
-            false => SqlError::new(codes::TABLE_EXISTS, format!("Table '{}' already exists", name.table)),
-        };
-        // If that table was dropped, an API node must be able to create it again in order to start.
-        if view.name == MEMCACHED_TABLE {
-            return Err(exists());
-        }
-        let change = CatalogChange::CreateView { view: view.clone(), replace };
-        changed(self.handle(), change).await.map_err(|error| match error.code {
-            ErrorCode::TableExists => exists(),
-            _ => error.into(),
-        })
-    }
-
-    /// DROP VIEW. If it fails for one name, it drops nothing.
-    pub(crate) async fn drop_views(
-        &self,
-        names: &[TableName],
-        if_exists: bool,
-        context: &Context<'_>,
-    ) -> Result<(), SqlError> {
-        let tables = self.handle().tables();
-        let (views, others): (Vec<_>, Vec<_>) =
-            names.iter().partition(|name| tables.view(&name.catalog()).is_some());
-        if let Some(table) = others.iter().find(|name| tables.table(&name.catalog()).is_ok()) {
-            return Err(wrong_object(table, "VIEW"));
-        }
-        for name in others {
-            let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{name}'"));
-            if !if_exists {
-                return Err(error);
-            }
-            context.warnings.borrow_mut().push(Level::Note, error);
-        }
-        let drops = views.into_iter().map(|view| CatalogChange::DropView(view.catalog())).collect();
-        Ok(super::define::drop_all(self.handle(), drops).await?)
     }
 
     /// The views on which the user has a privilege.
@@ -233,7 +192,7 @@ impl Runner {
         let (find_table, find_view) =
             (|name: &str| tables.table(name).ok().cloned(), |name: &str| tables.view(name).cloned());
         let views = Views::new(&find_view, &definers);
-        let binder = Binder::new(&find_table, &self.session, self.statement_time(), &parsed);
+        let binder = Binder::new(&find_table, &self.session, self.programs.statement_time(&self.cx), &parsed);
         Ok(binder.with_views(&views).with_programs(&programs).view_definition(name, view))
     }
 
@@ -255,5 +214,50 @@ impl Runner {
             Err(error) if error.failure.is_some() => Err(error),
             Err(_) => Ok(None),
         }
+    }
+}
+
+impl SchemaChange<'_> {
+    /// CREATE VIEW and ALTER VIEW.
+    pub(crate) async fn create_view(&self, view: &SqlView, replace: bool) -> Result<(), SqlError> {
+        let name = TableName::from_catalog(&view.name);
+        check_database(self.handle(), &name.database).await?;
+        let exists = || match replace {
+            true => wrong_object(&name, "VIEW"),
+            false => SqlError::new(codes::TABLE_EXISTS, format!("Table '{}' already exists", name.table)),
+        };
+        // If that table was dropped, an API node must be able to create it again in order to start.
+        if view.name == MEMCACHED_TABLE {
+            return Err(exists());
+        }
+        let change = CatalogChange::CreateView { view: view.clone(), replace };
+        changed(self.handle(), change).await.map_err(|error| match error.code {
+            ErrorCode::TableExists => exists(),
+            _ => error.into(),
+        })
+    }
+
+    /// DROP VIEW. If it fails for one name, it drops nothing.
+    pub(crate) async fn drop_views(
+        &self,
+        names: &[TableName],
+        if_exists: bool,
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
+        let tables = self.handle().tables();
+        let (views, others): (Vec<_>, Vec<_>) =
+            names.iter().partition(|name| tables.view(&name.catalog()).is_some());
+        if let Some(table) = others.iter().find(|name| tables.table(&name.catalog()).is_ok()) {
+            return Err(wrong_object(table, "VIEW"));
+        }
+        for name in others {
+            let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{name}'"));
+            if !if_exists {
+                return Err(error);
+            }
+            context.warnings.borrow_mut().push(Level::Note, error);
+        }
+        let drops = views.into_iter().map(|view| CatalogChange::DropView(view.catalog())).collect();
+        Ok(super::define::drop_all(self.handle(), drops).await?)
     }
 }

@@ -35,7 +35,9 @@ use twofold_sql_wire::{
 };
 
 use super::cache::Loaded;
-use crate::{Outcome, Output, Runner, Stop, Writer, output::Collected};
+use crate::{
+    Outcome, Output, Runner, SessionContext, Stop, Writer, output::Collected, programs::Interpreter,
+};
 
 /// Functions and triggers have no client that they could lose.
 fn failure(stop: Stop) -> SqlError {
@@ -45,7 +47,7 @@ fn failure(stop: Stop) -> SqlError {
     }
 }
 
-impl Runner {
+impl SessionContext {
     /// The routine that a bound statement calls. It may have been replaced since by one that no longer `fits` the arguments.
     pub(super) fn routine(
         &self,
@@ -57,7 +59,9 @@ impl Runner {
         let loaded = self.thread.programs.load(catalog.program(key).ok_or_else(missing)?, None)?;
         if fits(&loaded) { Ok(loaded) } else { Err(missing()) }
     }
+}
 
+impl Interpreter<'_> {
     /// Runs a routine with these values for the parameters at these positions, and returns its machine. The diagnostics of its
     /// last statement go to `context`.
     async fn run_routine<'p>(
@@ -70,7 +74,11 @@ impl Runner {
     ) -> Result<Machine<'p>, Stop> {
         // Arguments are converted under the caller's `sql_mode`.
         let (depth, passing) = (self.programs.depth(), self.assigning(&[], &context.keep()));
-        let memory = self.push_frame(&loaded.program, caller).await?;
+        let memory = self
+            .runner
+            .programs
+            .push_frame(&mut self.runner.cx, &mut self.runner.transaction, &loaded.program, caller)
+            .await?;
         let mut machine = Machine::new(&loaded.program, memory.another());
         self.session.warnings = Default::default();
         let pass = |(position, value): &(usize, Datum)| {
@@ -81,7 +89,7 @@ impl Runner {
             Err(error) => Err(error.into()),
         };
         let mut area = std::mem::take(&mut self.session.warnings);
-        self.unwind(depth);
+        self.runner.programs.unwind(&mut self.runner.cx, &mut self.runner.transaction, depth);
         if let Err(Stop::Failed(error)) = &result {
             condition::withdraw(&mut area, error);
         }
@@ -141,24 +149,9 @@ impl Runner {
         Ok(Outcome::Done(Done { affected: self.session.row_count.max(0) as u64, ..Done::default() }))
     }
 
-    /// Whether the last statement was a CALL with placeholders for OUT or INOUT parameters.
-    pub fn has_outputs(&self) -> bool {
-        !self.programs.outputs.is_empty()
-    }
-
-    /// Sends their values as a result set of one row.
-    pub async fn send_outputs(&mut self, writer: &mut dyn Writer) -> std::io::Result<()> {
-        let outputs = std::mem::take(&mut self.programs.outputs).into_iter();
-        let (columns, row): (Vec<_>, Vec<_>) = outputs.map(|(_, column, value)| (column, value)).unzip();
-        writer.begin_results();
-        writer.begin(&columns);
-        writer.row(&columns, &row);
-        writer.end_result(self.status() | status::OUT_PARAMETERS, 0).await
-    }
-
     /// Lets a function or trigger see the user variables that its statement has assigned so far, and notes whether it has a transaction.
     fn begin_substatement(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
-        self.programs.needs_transaction = Backend::transaction(self).is_some();
+        self.programs.needs_transaction = Backend::transaction(self.runner).is_some();
         for (name, assigned) in context.variables.iter().flat_map(|assigned| assigned.borrow().clone()) {
             self.set_user(&name, assigned.value, assigned.collation)?;
         }
@@ -170,7 +163,7 @@ impl Runner {
         if let Some(assigned) = context.variables {
             assigned.borrow_mut().iter_mut().for_each(|(name, value)| *value = self.session.user_value(name));
         }
-        if self.programs.needs_transaction && Backend::transaction(self).is_none() {
+        if self.programs.needs_transaction && Backend::transaction(self.runner).is_none() {
             return Err(Error::new(
                 ErrorCode::NoSuchTransaction,
                 "the transaction ended in a stored function or trigger",
@@ -231,7 +224,7 @@ impl Runner {
                     (self.thread.programs.load(stored, Some(firing.table))?, self.programs.depth());
                 let result =
                     self.run_trigger(&loaded, &TableName::from_catalog(&current.name), &mut firing).await;
-                self.unwind(depth);
+                self.runner.programs.unwind(&mut self.runner.cx, &mut self.runner.transaction, depth);
                 result?;
             }
         }
@@ -246,7 +239,11 @@ impl Runner {
         firing: &mut Firing<'_>,
     ) -> Result<(), SqlError> {
         let program = &loaded.program;
-        let memory = self.push_frame(program, None).await?;
+        let memory = self
+            .runner
+            .programs
+            .push_frame(&mut self.runner.cx, &mut self.runner.transaction, program, None)
+            .await?;
         let for_rows = Privileges::from(Privilege::Select).when(program.reads_rows)
             | Privileges::from(Privilege::Update).when(program.writes_row);
         self.session.require_on_table(for_rows | Privilege::Trigger, table)?;
@@ -262,5 +259,22 @@ impl Runner {
             .zip(&mut firing.new)
             .for_each(|(slot, value)| *value = machine.take(slot));
         Ok(())
+    }
+}
+
+impl Runner {
+    /// Whether the last statement was a CALL with placeholders for OUT or INOUT parameters.
+    pub fn has_outputs(&self) -> bool {
+        !self.programs.outputs.is_empty()
+    }
+
+    /// Sends their values as a result set of one row.
+    pub async fn send_outputs(&mut self, writer: &mut dyn Writer) -> std::io::Result<()> {
+        let outputs = std::mem::take(&mut self.programs.outputs).into_iter();
+        let (columns, row): (Vec<_>, Vec<_>) = outputs.map(|(_, column, value)| (column, value)).unzip();
+        writer.begin_results();
+        writer.begin(&columns);
+        writer.row(&columns, &row);
+        writer.end_result(self.status() | status::OUT_PARAMETERS, 0).await
     }
 }

@@ -13,7 +13,7 @@ use twofold_sql_bind::Binder;
 use twofold_sql_syntax::{parse, program::variable::Variable};
 use twofold_sql_wire::result::ResultColumn;
 
-use crate::{Runner, handle::Handle};
+use crate::{handle::Handle, programs::Interpreter};
 
 /// A variable with the type of a cursor's column.
 pub(super) fn as_variable(result: &ResultColumn, handle: &Handle) -> Variable {
@@ -60,7 +60,7 @@ fn is_plain(from: &Variable, to: SqlType) -> bool {
     }
 }
 
-impl Runner {
+impl Interpreter<'_> {
     /// Applies the rules of `SET to = from` to a value of `from`.
     pub(super) fn prepare_copy(
         &self,
@@ -73,7 +73,7 @@ impl Runner {
             return Ok(());
         }
         let parsed = parse("DO 0")?;
-        let copy = Binder::new(&|_| None, &self.session, self.statement_time(), &parsed)
+        let copy = Binder::new(&|_| None, &self.session, self.programs.statement_time(&self.cx), &parsed)
             .copied_variable(from, to.sql_type);
         *value = copy.evaluate(&[], &self.assigning(&[std::mem::take(value)], memory))?;
         Ok(())

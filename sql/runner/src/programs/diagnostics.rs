@@ -9,9 +9,9 @@ use twofold_expr::{
 use twofold_sql_bind::tree::{Diagnostics, Signal};
 use twofold_sql_syntax::program::{codes, condition};
 
-use crate::Runner;
+use crate::programs::Interpreter;
 
-impl Runner {
+impl Interpreter<'_> {
     /// Raises a condition: as the statement's error, or as its warning.
     pub(crate) fn signal(&self, signal: &Signal, context: &Context<'_>) -> Result<(), SqlError> {
         let caught = self.programs.caught.as_deref().filter(|_| signal.resignals);

@@ -30,8 +30,8 @@ use super::{
     remote::Remainder,
 };
 use crate::{
-    Outcome, Output, Runner, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
-    run::error_warnings, statement::Attempt,
+    Outcome, Output, Stop, Writer, accounts::revoked, delivery::no_data, output::Collected,
+    programs::Interpreter, run::error_warnings, statement::Attempt,
 };
 
 /// The instructions between two checks for KILL, for time limits and for the turn of other connections.
@@ -66,7 +66,7 @@ fn closed() -> SqlError {
     SqlError::new(codes::CURSOR_CLOSED, "Cursor is not open")
 }
 
-impl Runner {
+impl Interpreter<'_> {
     /// A context for a program's expressions and assignments. They fail or warn as the values of an INSERT do.
     pub(super) fn assigning<'c>(&self, values: &'c [Datum], memory: &Kept) -> Context<'c> {
         let context = self.session.context(values, memory.another());
@@ -99,7 +99,7 @@ impl Runner {
         while let Some(task) = machine.task() {
             if remainder.is_none() {
                 if steps.is_multiple_of(PAUSE_EVERY) {
-                    Backend::pause(self).await?;
+                    Backend::pause(self.runner).await?;
                 }
                 steps = steps.wrapping_add(1);
                 if let Some(routine) = self.routine_at(&mut invocation, machine) {
@@ -154,7 +154,7 @@ impl Runner {
             || error.failure.as_ref().is_some_and(|failure| failure.error == revoked())
             || self.programs.frozen_now.is_some()
                 && self.programs.needs_transaction
-                && Backend::transaction(self).is_none()
+                && Backend::transaction(self.runner).is_none()
     }
 
     /// A step whose statement has SET_VAR hints.
@@ -184,7 +184,7 @@ impl Runner {
         let (mut values, mut warnings) = (Values::new(), Warnings::default());
         let is_statement = !matches!(task, Task::Nothing | Task::Release(_));
         if is_statement {
-            machine.set_clock(self.session.time_zone().local(self.statement_time()));
+            machine.set_clock(self.session.time_zone().local(self.programs.statement_time(&self.cx)));
         }
         match task {
             Task::Nothing => {}
@@ -241,7 +241,7 @@ impl Runner {
                 warnings = std::mem::take(&mut self.session.warnings);
             }
             Task::RunNamed(text) => {
-                if self.substatement().is_some() {
+                if self.programs.substatement().is_some() {
                     return Err(program::dynamic_sql_forbidden().into());
                 }
                 self.programs.caught = None;
@@ -287,7 +287,8 @@ impl Runner {
         }
         let context = self.assigning(&[], &invocation.memory);
         context.warnings.replace(warnings);
-        Ok(machine.complete(&values, &context, &mut self.session.warnings, self.session.row_count)?)
+        let session = &mut self.session;
+        Ok(machine.complete(&values, &context, &mut session.warnings, session.row_count)?)
     }
 
     /// Ends the result set of a statement, if it has returned one.
@@ -306,7 +307,7 @@ impl Runner {
 
     /// Checks that the running program may return a result set.
     fn check_result(&self, invocation: &Invocation<'_>) -> Result<(), SqlError> {
-        if let Some(kind) = self.substatement() {
+        if let Some(kind) = self.programs.substatement() {
             return Err(program::result_forbidden(kind));
         }
         if !invocation.accepts_results {
@@ -404,7 +405,7 @@ impl Runner {
         self.count_statement(invocation.loaded.program.statements[number].kind);
         self.user_locks.check()?;
         loop {
-            self.check_substatement(&statement)?;
+            self.programs.check_substatement(&self.cx, &statement)?;
             self.programs.caught = machine.caught().cloned();
             self.programs.assigned.clear();
             let result = self.run(&statement, machine.values(), &mut output).await;

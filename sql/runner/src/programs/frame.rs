@@ -20,7 +20,12 @@ use twofold_sql_bind::{
 use twofold_sql_exec::{Entered, statement::Compiled};
 use twofold_sql_syntax::program::{codes, condition::Caught};
 
-use crate::{Runner, table_locks::changed_tables, transaction::Savepoint};
+use crate::{
+    Runner,
+    context::SessionContext,
+    programs::Invocations,
+    transaction::{Savepoint, Transactions, table_locks::changed_tables},
+};
 
 /// The stack that the callers of a program may have taken, in bytes. The rest of the thread's 32 MiB suffices for any one statement.
 const STACK_BYTES_MAX: usize = 20 << 20;
@@ -67,32 +72,33 @@ pub(crate) fn no_such_definer(account: &Account) -> SqlError {
     )
 }
 
-impl Runner {
+impl Invocations {
     /// The current privileges of a definer; `None` if there is no such account. They are read once for each client statement.
     pub(crate) async fn definer_grants(
         &mut self,
+        cx: &SessionContext,
         account: &Account,
     ) -> Result<Option<Arc<Grants>>, SqlError> {
-        let user = self.programs.user.as_ref().unwrap_or(&self.session.identity);
+        let user = self.user.as_ref().unwrap_or(&cx.session.identity);
         if *account == user.account {
             return Ok(Some(user.grants.clone()));
         }
-        if let Some(known) = self.programs.definers.get(account) {
+        if let Some(known) = self.definers.get(account) {
             return Ok(Some(known.clone()));
         }
         // With --sql-password-file, root logs in as an account that has no row.
         let is_root = account.user == ROOT
-            && (account.host == LOCALHOST || account.host == "%" && self.thread.node.has_root_password);
+            && (account.host == LOCALHOST || account.host == "%" && cx.thread.node.has_root_password);
         let grants = match is_root {
             true => Some(Grants::everything()),
-            false => self.handle().read_user(account).await?.map(|user| user.default_grants()),
+            false => cx.handle().read_user(account).await?.map(|user| user.default_grants()),
         };
-        self.programs.definers.extend(grants.clone().map(|grants| (account.clone(), grants)));
+        self.definers.extend(grants.clone().map(|grants| (account.clone(), grants)));
         Ok(grants)
     }
 
-    fn check_nesting(&self, program: &Program) -> Result<(), SqlError> {
-        let (frames, stored) = (&self.programs.frames, &program.stored);
+    fn check_nesting(&self, cx: &SessionContext, program: &Program) -> Result<(), SqlError> {
+        let (frames, stored) = (&self.frames, &program.stored);
         let is_same = |frame: &&Frame| {
             let other = &frame.program.stored;
             (other.kind, &other.name, &other.database) == (stored.kind, &stored.name, &stored.database)
@@ -104,15 +110,15 @@ impl Runner {
                 "Recursive stored functions and triggers are not allowed.",
             ));
         }
-        if running > 0 && running > self.session.procedure_recursion_max() {
-            let (most, name) = (self.session.procedure_recursion_max(), &stored.name);
+        if running > 0 && running > cx.session.procedure_recursion_max() {
+            let (most, name) = (cx.session.procedure_recursion_max(), &stored.name);
             let text = format!(
                 "Recursive limit {most} (as set by the max_sp_recursion_depth variable) was exceeded for routine {name}"
             );
             return Err(SqlError::new(codes::RECURSION_LIMIT, text));
         }
         // A count would not do: the stack that a statement takes depends on its plan.
-        if stack_position().abs_diff(self.thread.stack_start) > STACK_BYTES_MAX {
+        if stack_position().abs_diff(cx.thread.stack_start) > STACK_BYTES_MAX {
             let text = format!(
                 "Thread stack overrun: {} nested stored programs have used {STACK_BYTES_MAX} bytes",
                 frames.len()
@@ -122,114 +128,116 @@ impl Runner {
         Ok(())
     }
 
-    /// Gives the session a program's settings and privileges until [`Runner::unwind`]. Returns the budget for its variables.
+    /// Gives the session a program's settings and privileges until [`Invocations::unwind`]. Returns the budget for its variables.
     ///
     /// `invoker` is the account that calls the program, if that is not the session's current one.
     pub(super) async fn push_frame(
         &mut self,
+        cx: &mut SessionContext,
+        transaction: &mut Transactions,
         program: &Rc<Program>,
         invoker: Option<Account>,
     ) -> Result<Kept, SqlError> {
-        self.check_nesting(program)?;
+        self.check_nesting(cx, program)?;
         let (stored, environment, mut identity) = (&program.stored, program.environment, None);
-        let current = &self.session.identity.account;
+        let current = &cx.session.identity.account;
         let is_definer = (&current.user, &current.host) == (&stored.definer_user, &stored.definer_host);
         let other = match stored.invoker {
             true => invoker.filter(|invoker| invoker != current),
             false => (!is_definer).then(|| definer(stored)),
         };
         if let Some(account) = other {
-            let grants = self.definer_grants(&account).await?.ok_or_else(|| no_such_definer(&account))?;
-            let own = Identity { said: self.session.identity.said.clone(), account, grants };
-            let outer = std::mem::replace(&mut self.session.identity, own);
-            identity = Some(match self.programs.user {
+            let grants = self.definer_grants(cx, &account).await?.ok_or_else(|| no_such_definer(&account))?;
+            let own = Identity { said: cx.session.identity.said.clone(), account, grants };
+            let outer = std::mem::replace(&mut cx.session.identity, own);
+            identity = Some(match self.user {
                 Some(_) => Some(outer),
-                None => self.programs.user.replace(outer),
+                None => self.user.replace(outer),
             });
         }
-        let (session, programs) = (&mut self.session, &mut self.programs);
+        let session = &mut cx.session;
         let caller = stored.kind.is_substatement().then(|| Caller {
             last_insert_id: session.last_insert_id,
             found_rows: session.found_rows,
             row_count: session.row_count,
             warnings: std::mem::take(&mut session.warnings),
-            savepoints: self.transaction.replace_savepoints(Vec::new()),
-            began: programs.began,
-            frozen_now: programs.frozen_now.replace(programs.frozen_now.unwrap_or(programs.began)),
+            savepoints: transaction.replace_savepoints(Vec::new()),
+            began: self.began,
+            frozen_now: self.frozen_now.replace(self.frozen_now.unwrap_or(self.began)),
         });
-        programs.frames.push(Frame {
+        self.frames.push(Frame {
             program: program.clone(),
             database: session.database.replace(stored.database.clone()),
             database_collation: session.database_collation,
             sql_mode: session.sql_mode,
             literals: std::mem::replace(&mut session.charsets.connection, environment.literals),
             identity,
-            caught: programs.caught.take(),
-            tables: programs.tables.take(),
+            caught: self.caught.take(),
+            tables: self.tables.take(),
             caller,
         });
         session.use_sql_mode(environment.sql_mode);
         session.database_collation = program.environment.database_collation;
-        Ok(programs
+        Ok(self
             .memory
-            .get_or_insert_with(|| Kept::with_limit(self.share.clone(), session.query_memory()))
+            .get_or_insert_with(|| Kept::with_limit(cx.share.clone(), session.query_memory()))
             .another())
     }
 
     /// Leaves programs until `depth` of them are left. A statement that is abandoned at its time limit has not left its own.
-    pub(crate) fn unwind(&mut self, depth: usize) {
-        let (session, programs) = (&mut self.session, &mut self.programs);
-        while programs.frames.len() > depth
-            && let Some(frame) = programs.frames.pop()
+    pub(crate) fn unwind(&mut self, cx: &mut SessionContext, transaction: &mut Transactions, depth: usize) {
+        let session = &mut cx.session;
+        while self.frames.len() > depth
+            && let Some(frame) = self.frames.pop()
         {
             session.database = frame.database;
             session.database_collation = frame.database_collation;
             session.charsets.connection = frame.literals;
             session.use_sql_mode(frame.sql_mode);
-            if let Some(identity) = frame.identity.and_then(|outer| outer.or_else(|| programs.user.take())) {
+            if let Some(identity) = frame.identity.and_then(|outer| outer.or_else(|| self.user.take())) {
                 session.identity = identity;
             }
-            (programs.caught, programs.tables) = (frame.caught, frame.tables);
+            (self.caught, self.tables) = (frame.caught, frame.tables);
             if let Some(caller) = frame.caller {
                 (session.last_insert_id, session.found_rows) = (caller.last_insert_id, caller.found_rows);
                 (session.row_count, session.warnings) = (caller.row_count, caller.warnings);
-                (programs.began, programs.frozen_now) = (caller.began, caller.frozen_now);
-                self.transaction.replace_savepoints(caller.savepoints);
+                (self.began, self.frozen_now) = (caller.began, caller.frozen_now);
+                transaction.replace_savepoints(caller.savepoints);
             }
         }
         if depth == 0 {
-            programs.memory = None;
+            self.memory = None;
         }
     }
 
     /// The kind of the innermost running function or trigger.
     pub(crate) fn substatement(&self) -> Option<ProgramKind> {
-        self.programs
-            .frames
-            .iter()
-            .rfind(|frame| frame.caller.is_some())
-            .map(|frame| frame.program.stored.kind)
+        self.frames.iter().rfind(|frame| frame.caller.is_some()).map(|frame| frame.program.stored.kind)
     }
 
     /// `sql_select_limit`, which does not apply within a program.
-    pub(crate) fn select_limit(&self) -> Option<u64> {
-        self.session.select_limit().filter(|_| self.programs.depth() == 0)
+    pub(crate) fn select_limit(&self, cx: &SessionContext) -> Option<u64> {
+        cx.session.select_limit().filter(|_| self.depth() == 0)
     }
 
     /// The time that statements see, in microseconds since 1970.
-    pub(crate) fn statement_time(&self) -> i64 {
-        self.programs.frozen_now.or(self.session.fixed_time()).unwrap_or_else(|| self.handle().wall_clock())
+    pub(crate) fn statement_time(&self, cx: &SessionContext) -> i64 {
+        self.frozen_now.or(cx.session.fixed_time()).unwrap_or_else(|| cx.handle().wall_clock())
     }
 
     /// The time that a running statement shares with its expressions, functions and triggers.
-    pub(crate) fn time_of(&self, statement: &Compiled) -> i64 {
-        let began = self.programs.tables.is_some().then_some(self.programs.began);
-        statement.bound_at.or(began).unwrap_or_else(|| self.statement_time())
+    pub(crate) fn time_of(&self, cx: &SessionContext, statement: &Compiled) -> i64 {
+        let began = self.tables.is_some().then_some(self.began);
+        statement.bound_at.or(began).unwrap_or_else(|| self.statement_time(cx))
     }
 
     /// Refuses a statement that a running function or trigger must not execute, not even through a procedure.
-    pub(super) fn check_substatement(&self, statement: &Statement) -> Result<(), SqlError> {
-        if self.programs.frozen_now.is_none() {
+    pub(super) fn check_substatement(
+        &self,
+        cx: &SessionContext,
+        statement: &Statement,
+    ) -> Result<(), SqlError> {
+        if self.frozen_now.is_none() {
             return Ok(());
         }
         let sets_autocommit =
@@ -245,9 +253,9 @@ impl Runner {
             Statement::Define(define) if define.commits() => return Err(program::commit_forbidden()),
             _ => {}
         }
-        let callers = self.programs.frames.iter().filter(|frame| frame.caller.is_some());
+        let callers = self.frames.iter().filter(|frame| frame.caller.is_some());
         for name in changed_tables(statement) {
-            let stored = self.stored_name(name).catalog();
+            let stored = cx.stored_name(name).catalog();
             if callers
                 .clone()
                 .any(|frame| frame.tables.as_ref().is_some_and(|tables| tables.contains(&stored)))
@@ -262,7 +270,9 @@ impl Runner {
         }
         Ok(())
     }
+}
 
+impl Runner {
     /// Whether the subqueries of SET, DO, IF and the like take shared locks. In InnoDB they do, except that a function or trigger
     /// reads as its statement does.
     pub(crate) fn evaluates_with_locks(&self) -> bool {
@@ -271,7 +281,7 @@ impl Runner {
     }
 
     fn reads_without_locks(&self, statement: &Compiled) -> bool {
-        let level = self.transaction.level().unwrap_or_else(|| self.next_isolation());
+        let level = self.transaction.level().unwrap_or_else(|| self.transaction.next_isolation(&self.cx));
         match &**statement {
             Statement::Select(_) => !statement.is_evaluation(),
             Statement::Update(_) => level.is_read_committed(),
@@ -284,7 +294,7 @@ impl Runner {
 
     /// Begins a statement that can run functions or triggers, so that it is atomic together with them.
     pub(crate) fn enter_with_programs(&mut self, statement: &Compiled) -> Option<Entered> {
-        self.programs.began = statement.bound_at.unwrap_or_else(|| self.statement_time());
+        self.programs.began = statement.bound_at.unwrap_or_else(|| self.programs.statement_time(&self.cx));
         if self.programs.frozen_now.is_none() {
             self.programs.is_caller_unlocked = self.reads_without_locks(statement);
         }
@@ -297,11 +307,14 @@ impl Runner {
             _ => return None,
         };
         if !self.transaction.is_open() && !self.session.autocommit {
-            self.begin(None);
-        } else if !self.transaction.is_open() && is_query && !self.next_isolation().is_read_committed() {
+            self.transaction.begin(&mut self.cx, None);
+        } else if !self.transaction.is_open()
+            && is_query
+            && !self.transaction.next_isolation(&self.cx).is_read_committed()
+        {
             // On its own, the query would read a snapshot instead of taking locks.
-            return Some(self.enter_snapshot_query());
+            return Some(self.transaction.enter_snapshot_query(&self.cx));
         }
-        Some(self.enter())
+        Some(self.transaction.enter(&mut self.cx))
     }
 }

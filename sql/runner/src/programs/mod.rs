@@ -1,10 +1,9 @@
-//! Runs stored procedures, functions and triggers, and changes their definitions. See `docs/reference/sql-programs.md`.
+//! Runs stored procedures, functions, triggers and events. See `docs/reference/sql-programs.md`.
 
 mod cache;
 mod call;
 mod copy;
 mod cursor;
-mod define;
 mod diagnostics;
 mod drive;
 mod frame;
@@ -12,7 +11,12 @@ mod remote;
 mod routine;
 mod translation;
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::{Deref, DerefMut},
+    rc::Rc,
+    sync::Arc,
+};
 
 use twofold_expr::{budget::Kept, value::Datum};
 use twofold_sql_accounts::account::{Account, Grants, Identity};
@@ -22,10 +26,10 @@ use twofold_sql_wire::result::ResultColumn;
 
 pub(crate) use self::{
     cache::{Lookup, ProgramCache},
-    define::check_body,
     frame::{no_such_definer, stack_position},
 };
 use self::{frame::Frame, remote::Resumed};
+use crate::Runner;
 
 /// The state of a session's running programs.
 #[derive(Default)]
@@ -75,5 +79,30 @@ impl Invocations {
     /// How many programs are running.
     pub fn depth(&self) -> usize {
         self.frames.len()
+    }
+}
+
+/// Runs programs. It needs the runner for their statements.
+pub(crate) struct Interpreter<'r> {
+    runner: &'r mut Runner,
+}
+
+impl<'r> Interpreter<'r> {
+    pub fn new(runner: &'r mut Runner) -> Interpreter<'r> {
+        Interpreter { runner }
+    }
+}
+
+impl Deref for Interpreter<'_> {
+    type Target = Runner;
+
+    fn deref(&self) -> &Runner {
+        self.runner
+    }
+}
+
+impl DerefMut for Interpreter<'_> {
+    fn deref_mut(&mut self) -> &mut Runner {
+        self.runner
     }
 }

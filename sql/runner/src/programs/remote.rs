@@ -26,8 +26,8 @@ use super::{
     translation::{Sendable, Translated},
 };
 use crate::{
-    Runner,
     delivery::no_data,
+    programs::Interpreter,
     run::{error_warnings, is_cancellation, uses_tables},
 };
 
@@ -87,7 +87,7 @@ fn first_operation(
     first.ok_or(if run.lacks_snapshot() { Obstacle::NoSnapshot } else { Obstacle::Other })
 }
 
-impl Runner {
+impl Interpreter<'_> {
     /// The routine with which the TC should continue at the current instruction, and the binding of that instruction.
     pub(super) fn routine_at(
         &self,
@@ -95,7 +95,7 @@ impl Runner {
         machine: &Machine<'_>,
     ) -> Option<(Rc<Translated>, Rc<Compiled>)> {
         let (loaded, version, scope) = (invocation.loaded, invocation.version, &invocation.scope);
-        let is_possible = self.programs.frozen_now.is_none() && self.can_call_routine();
+        let is_possible = self.programs.frozen_now.is_none() && self.transaction.can_call_routine(&self.cx);
         let number = loaded.program.statement_at(machine.position()).filter(|_| is_possible)?;
         let statement = loaded.binding(number, version, scope)?.statement;
         if !(uses_tables(&statement) || matches!(**statement, Statement::Call(_)))
@@ -127,7 +127,7 @@ impl Runner {
         let members: Option<Vec<Rc<Loaded>>> =
             translated.members.iter().map(|member| member.loaded.upgrade()).collect();
         let (Some(members), Some(routine), Some(binding)) =
-            (members, &translated.sendable, self.binding_of(&first))
+            (members, &translated.sendable, self.transaction.binding_of(&self.cx, &first))
         else {
             return Ok(Remainder::Whole);
         };
@@ -138,7 +138,7 @@ impl Runner {
         if members[1..].iter().any(is_running) || self.user_locks.check().is_err() {
             return Ok(Remainder::Whole);
         }
-        let now = self.statement_time();
+        let now = self.programs.statement_time(&self.cx);
         let mut call = Call {
             digest: routine.digest,
             routine: Vec::new(),
@@ -148,15 +148,16 @@ impl Runner {
                 zone_offset: self.session.time_zone().local(now) - now,
                 is_time_fixed: self.session.fixed_time().is_some(),
                 counts_found_rows: self.found_rows,
-                reads_snapshot: self.read_consistency() == Consistency::Transaction,
-                snapshot: self.transaction_moment(binding.catalog).await,
+                reads_snapshot: self.transaction.read_consistency(&self.cx) == Consistency::Transaction,
+                snapshot: self.transaction.transaction_moment(binding.catalog).await,
             },
-            held: self.held_tables(),
+            held: self.transaction.held_tables(),
         };
         let mut first = first_operation(routine, &call, binding);
-        let has_new_snapshot = first == Err(Obstacle::NoSnapshot) && self.open_snapshot_early().await;
+        let has_new_snapshot = first == Err(Obstacle::NoSnapshot)
+            && self.runner.transaction.open_snapshot_early(&self.runner.cx).await;
         if has_new_snapshot {
-            call.settings.snapshot = self.transaction_moment(binding.catalog).await;
+            call.settings.snapshot = self.transaction.transaction_moment(binding.catalog).await;
             first = first_operation(routine, &call, binding);
         }
         let outcome = match first {
@@ -165,7 +166,7 @@ impl Runner {
         };
         let has_read = |outcome: &Outcome| outcome.tally.selects > 0 || outcome.ending == Ending::NoRow;
         if has_new_snapshot && !outcome.as_ref().is_ok_and(|outcome| outcome.as_ref().is_some_and(has_read)) {
-            self.close_unused_snapshot();
+            self.transaction.close_unused_snapshot();
         }
         match outcome {
             Ok(Some(outcome)) => self
@@ -190,7 +191,12 @@ impl Runner {
                 routine.prepared.may_write,
                 &call.to_bytes(),
             );
-            match self.call_routine(request, binding, &routine.tables).await? {
+            match self
+                .runner
+                .transaction
+                .call_routine(&self.runner.cx, request, binding, &routine.tables)
+                .await?
+            {
                 Some(Outcome { ending: Ending::UnknownRoutine, .. }) if call.routine.is_empty() => {
                     call.routine.clone_from(&routine.bytes);
                 }

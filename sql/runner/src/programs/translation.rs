@@ -13,7 +13,10 @@ use twofold_sql_bind::{program::Program, session::BindScope};
 use super::cache::{Binding, Loaded};
 use crate::{
     Runner,
-    programs::routine::{Translator, entries},
+    programs::{
+        Interpreter,
+        routine::{Translator, entries},
+    },
 };
 
 /// The procedures of a routine.
@@ -131,7 +134,7 @@ impl Builder<'_> {
     }
 }
 
-impl Runner {
+impl Interpreter<'_> {
     /// Translates a running procedure. `version` must be the catalog's.
     pub(super) fn translate(
         &self,

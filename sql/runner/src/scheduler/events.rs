@@ -22,7 +22,7 @@ use twofold_sql_bind::{
 use twofold_sql_exec::{Pending, statement::Compiled};
 use twofold_sql_wire::result::ResultColumn;
 
-use crate::{Outcome, Output, Runner, Severity, Source, Stop, Thread, Writer, ddl::define};
+use crate::{Outcome, Output, Runner, Severity, Source, Stop, Thread, Writer, catalog::ensure};
 
 const RUNS: &str = "mysql.event_runs";
 const CLAIM: &str =
@@ -214,7 +214,7 @@ impl Runner {
 
     /// Whether this node is the first to claim a run.
     async fn claim(&mut self, program: &StoredProgram, due: i64) -> Result<bool, Stop> {
-        define::ensure(self.handle(), runs_table).await?;
+        ensure(self.handle(), runs_table).await?;
         let claim = [program.database.as_str().into(), Datum::Text(run_name(program)), Datum::Int(due)];
         for _ in 1..CLAIM_ATTEMPTS {
             match self.discarding(CLAIM, &claim).await {

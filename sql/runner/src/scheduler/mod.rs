@@ -19,6 +19,7 @@ use twofold_proto::{
 use twofold_sql_accounts::name::TableName;
 
 use super::{Runner, Severity, Stop, Thread};
+use crate::ddl::SchemaChange;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The least time between two jobs on a table. It is also at least this many times as long as the last one took.
@@ -96,7 +97,9 @@ impl Runner {
             if !self.lock_upkeep(schema, 0).await.unwrap_or(true) {
                 return Ok(());
             }
-            return self.assistant().purge(&TableName::from_catalog(&schema.name), &|| Ok(())).await;
+            return SchemaChange::new(&mut self.assistant())
+                .purge(&TableName::from_catalog(&schema.name), &|| Ok(()))
+                .await;
         }
         let expiry = schema.expiry.as_ref().filter(|_| !is_replica(schema));
         let is_outgrown = self.has_outgrown_centroids(schema).await?;

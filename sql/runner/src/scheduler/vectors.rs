@@ -22,7 +22,7 @@ use twofold_proto::{
 };
 
 use super::kmeans::{Training, shape};
-use crate::Runner;
+use crate::{Runner, ddl::SchemaChange};
 
 /// The vector indexes of a table that queries know.
 pub(super) fn vector_indexes(schema: &Schema) -> impl Iterator<Item = &SearchIndex> {
@@ -144,7 +144,7 @@ impl Runner {
         }
         new.indexes.push(replacement);
         new.centroids.insert(generation, Arc::new(centroids));
-        self.alter_in_place(&old, new, None).await?;
+        SchemaChange::new(self).alter_in_place(&old, new, None).await?;
 
         let old = self.handle().tables().table(table)?.clone();
         let mut new = old.table().clone();
@@ -153,6 +153,6 @@ impl Runner {
         let Some(built) = new.index_named(&name) else { return Ok(()) };
         new.indexes[built].rename(replaced.name);
         new.centroids.remove(&old_generation);
-        self.alter_in_place(&old, new, None).await
+        SchemaChange::new(self).alter_in_place(&old, new, None).await
     }
 }

@@ -3,9 +3,9 @@
 use twofold_sql_syntax::counter::Counter;
 
 use super::{Rows, named_values};
-use crate::run::Runner;
+use crate::context::SessionContext;
 
-impl Runner {
+impl SessionContext {
     /// The rows of SHOW STATUS. Global values are those of this API node.
     pub(super) fn status_rows(&self, is_global: bool, pattern: &Option<String>) -> Rows {
         let (node, tables) = (self.handle().status(), self.handle().tables());

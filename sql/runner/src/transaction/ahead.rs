@@ -10,17 +10,15 @@ use std::{
 };
 
 use twofold_cluster_client::request::{Answer, Isolation};
-use twofold_expr::{error::SqlError, expression::Context};
+use twofold_expr::error::SqlError;
 use twofold_proto::{failure::Failure, ids::TableSet};
 use twofold_sql_bind::{Lock, tree::Statement};
-use twofold_sql_exec::{self as exec, Execution, Halt, statement::Compiled};
-use twofold_sql_wire::result::Done;
+use twofold_sql_exec::statement::Compiled;
 
-use super::{metadata_locks::WantedTable, open::EarlyHold};
+use super::{Transactions, metadata_locks::WantedTable, open::EarlyHold};
 use crate::{
+    context::SessionContext,
     handle::{Early, Handle},
-    output::{Gate, Output},
-    run::Runner,
 };
 
 /// The requests that the running query has not waited for.
@@ -44,6 +42,13 @@ impl Ahead {
         }
     }
 
+    /// Waits until the query may send rows.
+    pub async fn before_rows(&self) -> io::Result<()> {
+        self.confirm().await.map_err(|_| io::ErrorKind::Interrupted)?;
+        self.has_sent_rows.set(true);
+        Ok(())
+    }
+
     async fn confirm(&self) -> Result<(), Failure> {
         for request in [self.hold.as_ref().map(|hold| &hold.request), self.seals.get()].into_iter().flatten()
         {
@@ -55,11 +60,16 @@ impl Ahead {
     }
 }
 
-impl Runner {
+impl Transactions {
     /// Whether a statement that has yet to hold these tables can run ahead, and gains by that.
     #[inline]
-    pub(crate) fn may_run_ahead(&self, statement: &Compiled, tables: &[WantedTable]) -> bool {
-        let (Some(open), Statement::Select(select)) = (&self.transaction.open, &**statement) else {
+    pub(crate) fn may_run_ahead(
+        &self,
+        cx: &SessionContext,
+        statement: &Compiled,
+        tables: &[WantedTable],
+    ) -> bool {
+        let (Some(open), Statement::Select(select)) = (&self.open, &**statement) else {
             return false;
         };
         (!tables.is_empty() || open.reads_snapshot && open.snapshot.is_none())
@@ -67,59 +77,47 @@ impl Runner {
             && open.isolation == Isolation::ReadCommitted
             && select.from.sources.iter().all(|source| source.lock == Lock::None)
             && statement.program_tables.is_none()
-            && self.table_locks.is_none()
+            && self.locks.held.is_none()
             // An abandoned query would leave its snapshot unconfirmed.
-            && self.time_limit.is_none()
-            && self.session.takes_shortcuts()
+            && cx.time_limit.is_none()
+            && cx.session.takes_shortcuts()
     }
 
-    /// Holds these tables and runs a query. The outer error is that of the hold.
-    pub(crate) async fn run_ahead(
+    /// Begins to hold these tables for a query.
+    pub(crate) async fn begin_ahead(
         &mut self,
+        cx: &SessionContext,
         tables: Vec<WantedTable>,
-        (statement, execution): (&Compiled, Execution),
-        context: &Context<'_>,
-        output: &mut Output<'_>,
-    ) -> Result<Result<Option<Done>, Halt>, SqlError> {
-        let hold = self.hold_early(&tables).await;
+    ) -> Result<Rc<Ahead>, SqlError> {
+        let hold = self.hold_early(cx, &tables).await;
         if hold.is_none() {
-            self.hold_for_statement(tables).await?;
+            self.hold_for_statement(cx, tables).await?;
         }
         let ahead = Rc::new(Ahead { hold, seals: OnceCell::new(), has_sent_rows: Cell::new(false) });
         self.metadata.ahead = Rc::downgrade(&ahead);
-        let check = async || {
-            ahead.confirm().await.map_err(|_| io::ErrorKind::Interrupted)?;
-            ahead.has_sent_rows.set(true);
-            Ok(())
-        };
-        let mut writer = Gate { writer: &mut *output.writer, check };
-        let mut confirming = Output::new(&mut writer);
-        let result = exec::statement::execute(statement, execution, context, self, &mut confirming).await;
-        output.rows = confirming.rows;
-        let confirmed = ahead.confirm().await;
-        let Some(open) = &mut self.transaction.open else { return Ok(result) };
-        open.end_early_hold(&self.handle).await?;
-        let Err(failure) = confirmed else { return Ok(result) };
+        Ok(ahead)
+    }
+
+    /// Returns the reason why the query's result is invalid, if it is. The error is that of the hold.
+    pub(crate) async fn end_ahead(
+        &mut self,
+        cx: &SessionContext,
+        ahead: Rc<Ahead>,
+    ) -> Result<Option<Failure>, SqlError> {
+        let failure = ahead.confirm().await.err();
+        let Some(open) = &mut self.open else { return Ok(None) };
+        open.end_early_hold(cx.handle()).await?;
         // A query that waits for its table must see a later moment.
-        if ahead.seals.get().is_some() {
+        if failure.is_some() && ahead.seals.get().is_some() {
             open.snapshot = None;
         }
-        drop(ahead);
-        if open.has_ended() || !output.rewind() {
-            return Ok(result.and(Err(Halt::Failed(failure.into()))));
-        }
-        context.warnings.take();
-        context.restart();
-        if self.must_hold_tables(statement, context) {
-            self.hold_tables(statement).await?;
-        }
-        Ok(exec::statement::execute(statement, execution, context, self, output).await)
+        Ok(failure)
     }
 
     /// Sends a hold request that succeeds only if the tables have been free since before this call.
-    async fn hold_early(&mut self, tables: &[WantedTable]) -> Option<Rc<EarlyHold>> {
+    async fn hold_early(&mut self, cx: &SessionContext, tables: &[WantedTable]) -> Option<Rc<EarlyHold>> {
         let binding = self.metadata.binding.filter(|_| !tables.is_empty())?;
-        let moment = self.handle.open_optimistic_snapshot(TableSet::EMPTY, true).await.ok()?.moment().await?;
-        self.transaction.open.as_mut()?.hold_early(&self.handle, tables, (binding, moment)).await
+        let moment = cx.handle.open_optimistic_snapshot(TableSet::EMPTY, true).await.ok()?.moment().await?;
+        self.open.as_mut()?.hold_early(cx.handle(), tables, (binding, moment)).await
     }
 }

@@ -1,11 +1,8 @@
 //! The metadata locks of statements that read or write rows. See `docs/internals/locking.md`.
 
-use std::{
-    rc::{Rc, Weak},
-    time::Duration,
-};
+use std::rc::Weak;
 
-use twofold_cluster_client::request::{End, Locking, Operations};
+use twofold_cluster_client::request::Operations;
 use twofold_expr::{
     error::SqlError,
     expression::{Context, tree::Expr},
@@ -15,12 +12,11 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
-    message::{Optimistic, WhenLocked},
+    message::Optimistic,
     operation::{
         LockMode, Operation,
-        metadata_lock::{Binding, Intent, MetadataRequest},
+        metadata_lock::{Binding, Intent},
     },
-    time::Time,
 };
 use twofold_sql_bind::{
     Lock,
@@ -29,32 +25,29 @@ use twofold_sql_bind::{
 use twofold_sql_exec::statement::Compiled;
 use twofold_sql_plan::{Access, Wish, access_path::access, estimate::without_effects};
 
-use super::{ahead::Ahead, open::Open};
-use crate::{
-    Presence,
-    handle::Handle,
-    run::Runner,
-    table_locks::{TABLES_AT_ONCE, TableLocks, changed_tables, is_stale, request_for, scoped},
+use super::{
+    Transactions,
+    ahead::Ahead,
+    open::Open,
+    table_locks::{TableLocks, changed_tables},
+    table_wait::is_stale,
 };
-
-/// A wait shows in the process list after its first slice, and notices KILL after each.
-const FIRST_SLICE: Duration = Duration::from_millis(25);
-const SLICE: Duration = Duration::from_millis(100);
+use crate::context::SessionContext;
 
 const TYPICAL_REQUEST_BYTES: usize = 256;
 
 /// What the running statement has to do with metadata locks.
 #[derive(Default)]
-pub(crate) struct Metadata {
+pub(super) struct Metadata {
     /// `None` for the requests of schema changes and of internal sessions.
     pub binding: Option<Binding>,
     /// Holds the tables of a statement that has no transaction.
     pub holder: Option<Open>,
     /// See [`Backend::has_deferred_hold`](twofold_sql_exec::backend::Backend::has_deferred_hold).
     pub deferred: Vec<WantedTable>,
-    /// Whether the statement has yet to hold its table, because it [expects a lookup to do so](Runner::holds_by_entry).
+    /// Whether the statement has yet to hold its table, because it [expects a lookup to do so](Transactions::holds_by_entry).
     pub holds_by_entry: bool,
-    /// Set while a query [runs ahead](Runner::run_ahead).
+    /// Set while a query [runs ahead](super::ahead).
     pub(super) ahead: Weak<Ahead>,
     /// Whether a data node has found the binding out of date.
     pub is_stale: bool,
@@ -116,75 +109,6 @@ impl Encoder<'_> {
     }
 }
 
-/// A wait for locks on whole tables, which lasts until `lock_wait_timeout` or KILL.
-pub(crate) struct TableWait {
-    client: Handle,
-    locking: Locking,
-    presence: Rc<dyn Presence>,
-    deadline: Option<Time>,
-    is_shown: bool,
-}
-
-impl TableWait {
-    /// Whether its time is up.
-    pub fn is_over(&self) -> bool {
-        self.deadline.is_none_or(|deadline| deadline <= self.client.now())
-    }
-
-    /// Waits for the transactions that write these tables and began before this timestamp. It keeps no other one out.
-    pub async fn for_writers(&mut self, tables: &[&Schema], before: u64) -> Result<(), Failure> {
-        let mut open = Open::for_locks(&self.client, None).yielding();
-        for some in tables.chunks(TABLES_AT_ONCE) {
-            let requests: Vec<_> = some
-                .iter()
-                .map(|table| request_for(table, MetadataRequest::AwaitWriters { before }))
-                .collect();
-            self.run(&mut open, &requests, Encoder::default()).await?;
-        }
-        Ok(())
-    }
-
-    /// Limits it to half of its time, and to `most`.
-    pub fn shortened(mut self, most: Duration) -> TableWait {
-        let now = self.client.now();
-        self.deadline = self.deadline.map(|end| now + most.min(end.since(now) / 2));
-        self
-    }
-
-    /// Runs lock requests, and repeats them for as long as they have to wait. A killed statement fails with a timeout.
-    pub async fn run(
-        &mut self,
-        open: &mut Open,
-        requests: &[Operation],
-        encoder: Encoder<'_>,
-    ) -> Result<(), Failure> {
-        loop {
-            let slice = if self.is_shown { SLICE } else { FIRST_SLICE };
-            let timeout = self.deadline.map(|end| end.since(self.client.now()).min(slice));
-            let handle = scoped(&self.client, Locking { timeout, ..self.locking });
-            match open.run_bound(handle.as_ref().unwrap_or(&self.client), requests, End::Stay, encoder).await
-            {
-                Err(failure)
-                    if failure.error.code == ErrorCode::LockWaitTimeout
-                        && !self.is_over()
-                        && self.presence.check().is_ok() => {}
-                result => return result.map(drop),
-            }
-            if !std::mem::replace(&mut self.is_shown, true) {
-                self.presence.set_state("Waiting for table metadata lock".into());
-            }
-        }
-    }
-}
-
-impl Drop for TableWait {
-    fn drop(&mut self) {
-        if self.is_shown {
-            self.presence.set_state(String::new());
-        }
-    }
-}
-
 /// Whether a data node has refused an operation because of its binding: either a gate stops it, or its table has changed.
 pub(crate) fn is_refusal(failure: &Failure) -> bool {
     failure.error.code == ErrorCode::TableChanged
@@ -228,44 +152,86 @@ fn writes_ranges(statement: &Statement, context: &Context<'_>) -> bool {
     matches!(way, Ok(Access::Keys(_) | Access::Ranges(_) | Access::Scan))
 }
 
-impl Runner {
+impl Transactions {
     /// The binding for the operations of a statement.
-    pub(crate) fn binding_of(&self, statement: &Compiled) -> Option<Binding> {
+    pub(crate) fn binding_of(&self, cx: &SessionContext, statement: &Compiled) -> Option<Binding> {
         let is_bound = !matches!(**statement, Statement::Define(_));
         statement.origin().filter(|_| is_bound).map(|origin| Binding {
             catalog: origin.catalog,
-            waits_to_read: self.session.has_mysql_rules(),
-            is_read_committed: match &self.transaction.open {
+            waits_to_read: cx.session.has_mysql_rules(),
+            is_read_committed: match &self.open {
                 Some(open) => open.level.is_read_committed() && !open.reads_snapshot,
-                None => self.next_isolation().is_read_committed(),
+                None => self.next_isolation(cx).is_read_committed(),
             },
             ..Binding::default()
         })
     }
 
-    pub(crate) fn table_wait(&self) -> TableWait {
-        TableWait {
-            client: self.handle().clone(),
-            locking: self.locking(WhenLocked::Wait),
-            presence: self.presence.clone(),
-            deadline: self.session.table_lock_timeout().map(|timeout| self.handle().now() + timeout),
-            is_shown: false,
-        }
+    /// Begins a statement whose operations have this binding. Returns the binding of the enclosing statement.
+    #[inline]
+    pub(crate) fn bind(&mut self, binding: Option<Binding>) -> Option<Binding> {
+        self.metadata.is_stale = false;
+        std::mem::replace(&mut self.metadata.binding, binding)
     }
 
-    /// The error of a statement whose wait for a lock has failed.
-    pub(crate) fn wait_failed(&self, error: impl Into<SqlError>) -> SqlError {
-        let error = error.into();
-        let is_timeout = |failure: &Failure| failure.error.code == ErrorCode::LockWaitTimeout;
-        match self.presence.check() {
-            Err(killed) if error.failure.as_deref().is_some_and(is_timeout) => killed,
-            _ => error,
+    /// Ends that statement.
+    #[inline]
+    pub(crate) fn unbind(&mut self, outer: Option<Binding>) {
+        (self.metadata.binding, self.metadata.holder, self.statement_level) = (outer, None, None);
+        self.metadata.deferred.clear();
+    }
+
+    /// Whether the operations of the running statement have a binding.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.metadata.binding.is_some()
+    }
+
+    /// Whether a data node has found that binding out of date.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.metadata.is_stale
+    }
+
+    /// Releases the tables that a statement without a transaction holds.
+    pub(crate) fn release_holder(&mut self) {
+        self.metadata.holder = None;
+    }
+
+    /// Lets a statement try to do without holding these tables, or hold them by its lookup. Returns them if it can do neither.
+    #[inline]
+    pub(crate) fn defer_hold(
+        &mut self,
+        cx: &SessionContext,
+        statement: &Compiled,
+        context: &Context<'_>,
+        tables: Vec<WantedTable>,
+    ) -> Option<Vec<WantedTable>> {
+        if matches!(**statement, Statement::Select(_)) && self.open.is_none() && cx.session.takes_shortcuts()
+        {
+            self.metadata.deferred = tables;
+        } else if self.holds_by_entry(cx, statement, context) {
+            self.metadata.holds_by_entry = true;
+        } else {
+            return Some(tables);
         }
+        None
+    }
+
+    pub(crate) fn has_deferred_hold(&self) -> bool {
+        !self.metadata.deferred.is_empty()
+    }
+
+    pub(crate) fn take_deferred_hold(&mut self) -> Vec<WantedTable> {
+        std::mem::take(&mut self.metadata.deferred)
+    }
+
+    /// Whether the statement was to hold its table by a lookup that it has not made. Forgets that.
+    pub(crate) fn take_unmade_lookup(&mut self) -> bool {
+        std::mem::take(&mut self.metadata.holds_by_entry)
     }
 
     /// See [`Open::check_names`].
     pub(crate) fn check_names(&mut self, statement: &Compiled) -> Result<(), SqlError> {
-        match (&mut self.transaction.open, statement.origin()) {
+        match (&mut self.open, statement.origin()) {
             (Some(open), Some(origin)) => Ok(open.check_names(&origin.tables)?),
             _ => Ok(()),
         }
@@ -273,7 +239,12 @@ impl Runner {
 
     /// Under the InnoDB profile, whether a statement must hold its tables before it runs. Scans and snapshots carry no binding,
     /// and a read without a lock leaves no trace at the data nodes.
-    pub(crate) fn must_hold_tables(&self, statement: &Compiled, context: &Context<'_>) -> bool {
+    pub(crate) fn must_hold_tables(
+        &self,
+        cx: &SessionContext,
+        statement: &Compiled,
+        context: &Context<'_>,
+    ) -> bool {
         let is_unlocked = || match &**statement {
             Statement::Select(select) => select.from.sources.iter().any(|source| source.lock == Lock::None),
             _ => false,
@@ -282,23 +253,21 @@ impl Runner {
             && statement.origin().is_some_and(|origin| {
                 let carries_binding = || {
                     *origin.is_by_key.get_or_init(|| is_by_key(statement, context))
-                        || self.locks_own_ranges()
+                        || self.locks_own_ranges(cx)
                             && *origin.writes_ranges.get_or_init(|| writes_ranges(statement, context))
                 };
-                self.transaction.open.is_some() && is_unlocked() || !carries_binding()
+                self.open.is_some() && is_unlocked() || !carries_binding()
             })
     }
 
     /// Whether a write gets a transaction of its own, and locks what it scans.
-    fn locks_own_ranges(&self) -> bool {
-        self.transaction.open.is_none()
-            && !self.next_isolation().is_read_committed()
-            && self.session.takes_shortcuts()
+    fn locks_own_ranges(&self, cx: &SessionContext) -> bool {
+        self.open.is_none() && !self.next_isolation(cx).is_read_committed() && cx.session.takes_shortcuts()
     }
 
-    /// Whether a statement is a query in a transaction that only locks the row of one unique value. [That request](Runner::lock_by_entry)
+    /// Whether a statement is a query in a transaction that only locks the row of one unique value. [That request](Transactions::lock_by_entry)
     /// holds the table.
-    pub(crate) fn holds_by_entry(&self, statement: &Compiled, context: &Context<'_>) -> bool {
+    fn holds_by_entry(&self, cx: &SessionContext, statement: &Compiled, context: &Context<'_>) -> bool {
         let Statement::Select(select) = &**statement else { return false };
         let [source] = &select.from.sources[..] else { return false };
         let is_one_value = |table: &BoundTable| {
@@ -307,26 +276,23 @@ impl Runner {
                 && matches!(without_effects(context, way), Ok(Access::Unique(unique)) if unique.entries.len() == 1)
         };
         source.lock != Lock::None
-            && self.transaction.is_alive()
+            && self.is_alive()
             && select.given.is_empty()
             && select.applied.is_empty()
             && source.hints.ignored.is_empty()
             && statement.program_tables.is_none()
-            && self.time_limit.is_none()
-            && self.follows_entries()
+            && cx.time_limit.is_none()
+            && self.follows_entries(cx)
             && source.table().is_some_and(is_one_value)
     }
 
-    /// Whether a statement can try to do without holding its tables.
-    pub(crate) fn may_defer_hold(&self, statement: &Compiled) -> bool {
-        matches!(**statement, Statement::Select(_))
-            && self.transaction.open.is_none()
-            && self.session.takes_shortcuts()
-    }
-
     /// Holds the tables of a statement until the end of its transaction, or of the statement if it has none.
-    pub(crate) async fn hold_tables(&mut self, statement: &Compiled) -> Result<(), SqlError> {
-        self.hold_for_statement(self.tables_to_hold(statement)).await
+    pub(crate) async fn hold_tables(
+        &mut self,
+        cx: &SessionContext,
+        statement: &Compiled,
+    ) -> Result<(), SqlError> {
+        self.hold_for_statement(cx, self.tables_to_hold(statement)).await
     }
 
     pub(crate) fn tables_to_hold(&self, statement: &Compiled) -> Vec<WantedTable> {
@@ -344,20 +310,28 @@ impl Runner {
         };
         // No other session can use a hidden table.
         let tables = origin.tables.iter().filter(|schema| !schema.is_hidden());
-        let is_new = |table| !self.transaction.open.as_ref().is_some_and(|open| open.held().contains(&table));
+        let is_new = |table| !self.open.as_ref().is_some_and(|open| open.held().contains(&table));
         let tables = tables.filter(|schema| is_new(schema.id));
         tables.map(|schema| (schema.id, schema.version, writes(schema))).collect()
     }
 
-    pub(crate) async fn hold_for_statement(&mut self, tables: Vec<WantedTable>) -> Result<(), SqlError> {
-        let held = self.hold(tables).await;
-        self.metadata.holder = held.map_err(|failure| self.wait_failed(failure))?;
+    pub(crate) async fn hold_for_statement(
+        &mut self,
+        cx: &SessionContext,
+        tables: Vec<WantedTable>,
+    ) -> Result<(), SqlError> {
+        let held = self.hold(cx, tables).await;
+        self.metadata.holder = held.map_err(|failure| cx.wait_failed(failure))?;
         Ok(())
     }
 
     /// After a [refusal](is_refusal), waits until the operations can be sent again.
-    pub(crate) async fn await_tables(&mut self, operations: &[Operation]) -> Result<(), Failure> {
-        if self.transaction.open.as_mut().is_some_and(|open| !open.restart_if_ended(&self.handle)) {
+    pub(crate) async fn await_tables(
+        &mut self,
+        cx: &SessionContext,
+        operations: &[Operation],
+    ) -> Result<(), Failure> {
+        if self.open.as_mut().is_some_and(|open| !open.restart_if_ended(cx.handle())) {
             return Err(Error::new(ErrorCode::TableChanged, "a table changed during the transaction").into());
         }
         let mut tables: Vec<_> = operations
@@ -371,23 +345,24 @@ impl Runner {
         // A holder that stayed during this wait could be in a deadlock that no data node sees.
         self.metadata.holder = None;
         // This includes the tables that the transaction holds, because LOCK TABLES … READ stops its writes all the same.
-        self.hold(tables).await.map(drop)
+        self.hold(cx, tables).await.map(drop)
     }
 
     /// Holds tables. Returns their holder, unless that is the open transaction.
-    async fn hold(&mut self, mut tables: Vec<WantedTable>) -> Result<Option<Open>, Failure> {
+    async fn hold(
+        &mut self,
+        cx: &SessionContext,
+        mut tables: Vec<WantedTable>,
+    ) -> Result<Option<Open>, Failure> {
         let encoder =
-            Encoder { binding: self.metadata.binding, holder: None, table_locks: self.table_locks.as_ref() };
+            Encoder { binding: self.metadata.binding, holder: None, table_locks: self.locks.held.as_ref() };
         tables.retain(|(table, ..)| !encoder.holds(*table));
         if tables.is_empty() {
             return Ok(None);
         }
-        let (mut wait, mut holder) = (self.table_wait(), None);
-        let open = self
-            .transaction
-            .open
-            .as_mut()
-            .unwrap_or_else(|| holder.insert(Open::for_locks(&self.handle, self.deadline)));
+        let (mut wait, mut holder) = (self.locks.table_wait(cx), None);
+        let open =
+            self.open.as_mut().unwrap_or_else(|| holder.insert(Open::for_locks(cx.handle(), cx.deadline)));
         let request = |(table, version, writes)| open.hold_request(table, version, writes);
         let requests: Vec<Operation> = tables.into_iter().map(request).collect();
         let result = wait.run(open, &requests, encoder).await;

@@ -1,44 +1,51 @@
-//! A session's transaction. Only this module sees its state.
+//! A session's transactions and table locks.
 
 mod ahead;
 mod control;
 pub(super) mod metadata_locks;
 mod open;
 mod routine;
-mod row_session;
-mod row_write;
 mod send;
 mod serializable;
 pub(super) mod snapshot;
+pub(super) mod table_locks;
+pub(super) mod table_wait;
+mod used_tables;
 
 use twofold_cluster_client::request::Begin;
 use twofold_proto::{Durability, failure::Failure, ids::TableId};
 use twofold_sql_exec::{self as exec, Locked};
 use twofold_sql_syntax::ast::Isolation;
 
-pub(super) use self::open::{Open, Savepoint};
-pub use self::{row_session::RowSession, row_write::NewRows};
+use self::{metadata_locks::Metadata, table_locks::Locks};
+pub(super) use self::{
+    open::{Open, Receipt, Savepoint},
+    used_tables::UsedTables,
+};
 use super::handle::Handle;
 
 /// The open transaction, and what one transaction passes on to the next.
 #[derive(Default)]
-pub(crate) struct TransactionState {
+pub(crate) struct Transactions {
     open: Option<Open>,
+    metadata: Metadata,
+    pub locks: Locks,
+    pub used_tables: UsedTables,
     /// The age of the last autocommit statement that lost a deadlock. The next one takes it over, so that a client that retries
     /// cannot lose forever.
     lost_age: Option<u64>,
     /// The level that SET TRANSACTION chose for the running autocommit statement, which may roll back and begin again.
-    pub statement_level: Option<Isolation>,
+    statement_level: Option<Isolation>,
     /// How many scans of the latest rows the session's transactions have begun. It wraps around.
     scans: u32,
     /// While a row operation runs as a statement: its table, and the key of the last row that was put there. A trigger can change that.
-    last_put: Option<(TableId, Vec<u8>)>,
+    pub last_put: Option<(TableId, Vec<u8>)>,
     /// See [`Runner::revisit_own_writes`](super::Runner::revisit_own_writes).
     #[cfg(feature = "mutations")]
     revisits_writes: bool,
 }
 
-impl TransactionState {
+impl Transactions {
     /// Whether the session has a transaction, even one that the data nodes have ended during the running statement.
     pub fn is_open(&self) -> bool {
         self.open.is_some()
@@ -97,9 +104,19 @@ impl TransactionState {
         self.open = holder;
     }
 
-    /// The transaction from [`TransactionState::adopt`].
-    pub fn adopted(&mut self) -> Option<&mut Open> {
+    /// The open transaction.
+    pub fn current(&mut self) -> Option<&mut Open> {
         self.open.as_mut()
+    }
+
+    /// Leaves the end of the open transaction to the caller.
+    pub fn take(&mut self) -> Option<Open> {
+        self.open.take()
+    }
+
+    /// Gives a transaction that has just begun the timestamp of an earlier attempt.
+    pub fn set_age(&mut self, timestamp: Option<u64>) {
+        self.open = self.open.take().map(|open| open.with_timestamp(timestamp));
     }
 
     /// See [`exec::Backend::transaction`].
@@ -115,7 +132,7 @@ impl TransactionState {
         self.scans = self.scans.wrapping_add(1);
     }
 
-    /// A number that changes with each [`TransactionState::note_scan`] in a transaction.
+    /// A number that changes with each [`Transactions::note_scan`] in a transaction.
     pub fn scans(&self) -> u32 {
         self.scans
     }

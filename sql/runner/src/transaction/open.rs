@@ -103,9 +103,9 @@ pub(crate) struct Open {
     /// When its last statement was sent, and the client's membership view then. See [`Open::may_have_lost_locks`].
     sent: (Time, ViewNumber),
     /// When its commit is answered.
-    pub(super) durability: Option<Durability>,
-    pub(super) deadline: Option<Time>,
-    pub(super) receipt: Receipt,
+    pub durability: Option<Durability>,
+    pub deadline: Option<Time>,
+    pub receipt: Receipt,
     /// Whether it consists of one statement without stored programs, and whether its last request was to commit.
     pub(super) is_statement: bool,
     is_committing: bool,
@@ -113,7 +113,7 @@ pub(crate) struct Open {
 
 /// What the latest answer has said about a transaction; see [`Answer::Statement`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Receipt {
+pub(crate) struct Receipt {
     pub epoch: Epoch,
     pub token: Option<TransactionToken>,
     pub timestamp: u64,
@@ -222,7 +222,7 @@ impl Open {
     }
 
     /// The position behind all statements so far.
-    pub(super) fn position(&self) -> Position {
+    pub fn position(&self) -> Position {
         self.locked.position(self.number)
     }
 
@@ -279,7 +279,7 @@ impl Open {
         self.locked.has_unsent()
     }
 
-    /// See [`Runner::lock_by_entry`](crate::Runner::lock_by_entry).
+    /// See [`Transactions::lock_by_entry`](super::Transactions::lock_by_entry).
     pub(super) async fn lock_by_entry(
         &mut self,
         handle: &Handle,
@@ -318,7 +318,7 @@ impl Open {
         !self.has_ended() && !self.read_only && !self.has_deferred_updates()
     }
 
-    /// See [`Runner::call_routine`](crate::Runner::call_routine).
+    /// See [`Transactions::call_routine`](super::Transactions::call_routine).
     pub(super) async fn call_routine(
         &mut self,
         handle: &Handle,
@@ -494,7 +494,7 @@ impl Open {
     }
 
     /// Undoes all statements from this position on.
-    pub(super) async fn undo(&mut self, handle: &Handle, from: Position) -> Result<(), Failure> {
+    pub async fn undo(&mut self, handle: &Handle, from: Position) -> Result<(), Failure> {
         self.locked.undo(from, &mut self.written);
         if from.request >= self.number || !self.has_work {
             return Ok(());

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{metadata_locks::Encoder, open::Open};
-use crate::Runner;
+use super::{Transactions, metadata_locks::Encoder, open::Open};
+use crate::context::SessionContext;
 use twofold_cluster_client::request::{Answer, End, Isolation, Operations, Request, Results};
 use twofold_expr::expression::Context;
 use twofold_proto::{
@@ -17,7 +17,7 @@ use twofold_proto::{
         metadata_lock::{Binding, Intent},
     },
 };
-use twofold_sql_exec::{KeyRead, LockUse, Route, Snapshot, backend::Backend};
+use twofold_sql_exec::{KeyRead, LockUse, Route, Snapshot};
 
 /// A worker refuses a blind transaction that does not fit in one slice of its work.
 const BLIND_ROWS_MAX: usize = 128;
@@ -28,10 +28,11 @@ fn is_final(failure: &Failure) -> bool {
     !matches!(failure.error.code, ErrorCode::TableChanged | ErrorCode::SnapshotTooOld)
 }
 
-impl Runner {
+impl Transactions {
     /// Sends operations of the executor once.
     pub(crate) async fn send(
         &mut self,
+        cx: &SessionContext,
         operations: &[Operation],
         route: Route,
         purpose: LockUse,
@@ -42,7 +43,7 @@ impl Runner {
             Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
         };
         let when_locked = if purpose.is_trial { WhenLocked::Fail } else { when_locked };
-        if let Some((table, key)) = &mut self.transaction.last_put
+        if let Some((table, key)) = &mut self.last_put
             && let Some(put) = operations.iter().rfind(|operation| {
                 operation.table == *table
                     && matches!(operation.kind, OperationKind::Insert | OperationKind::Write)
@@ -51,32 +52,32 @@ impl Runner {
             key.clone_from(&put.key);
         }
         if end == Some(End::Commit)
-            && self.suits_blind_transaction(operations)
-            && let Some(results) = Box::pin(self.commit_blind(operations)).await?
+            && self.suits_blind_transaction(cx, operations)
+            && let Some(results) = Box::pin(self.commit_blind(cx, operations)).await?
         {
             return Ok(results);
         }
-        let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
-        let handle = scoped.as_ref().unwrap_or(&self.handle);
+        let (options, scoped) = (cx.options(), self.locks.handle_for(cx, operations, when_locked));
+        let handle = scoped.as_ref().unwrap_or(cx.handle());
         let encoder = Encoder {
             binding: self.metadata.binding.map(|binding| Binding { intent: purpose.intent, ..binding }),
             holder: self.metadata.holder.as_ref(),
-            table_locks: self.table_locks.as_ref(),
+            table_locks: self.locks.held.as_ref(),
         };
-        let results = match (end, &mut self.transaction.open) {
+        let results = match (end, &mut self.open) {
             (Some(end), Some(open)) => open.run_bound(handle, operations, end, encoder).await?,
             (Some(_), None) => {
                 return Err(Error::new(ErrorCode::Internal, "there is no open transaction").into());
             }
             (None, Some(open)) => {
-                open.stay(&self.handle).await?;
+                open.stay(cx.handle()).await?;
                 // A transaction may hold locks, so it does not wait for admission.
                 handle.execute_admitted(encoder.encode(operations.iter(), open.held()), options).await
             }
             (None, None) => handle.execute(encoder.encode(operations.iter(), &[]), options).await,
         };
         #[cfg(feature = "mutations")]
-        if let Some(open) = self.transaction.open.as_mut().filter(|_| self.transaction.revisits_writes) {
+        if let Some(open) = self.open.as_mut().filter(|_| self.revisits_writes) {
             open.written.put_first(open.position().request - 1);
         }
         Ok(results)
@@ -84,21 +85,25 @@ impl Runner {
 
     /// Fetches the row of a compiled read, if one request can do so in the present state. Returns `None` if the general path must run
     /// the query, also after a failure that is not [final](is_final).
-    pub(crate) async fn read_key(&mut self, read: &KeyRead, context: &Context<'_>) -> Option<Results> {
+    pub(crate) async fn read_key(
+        &mut self,
+        cx: &SessionContext,
+        read: &KeyRead,
+        context: &Context<'_>,
+    ) -> Option<Results> {
         let table = read.schema().id;
-        if !self.session.takes_shortcuts()
-            || Backend::runs_programs(self)
-            || self.table_locks.is_some()
+        if !cx.session.takes_shortcuts()
+            || self.locks.held.is_some()
             || self.metadata.holder.is_some()
             || !self.metadata.deferred.is_empty()
         {
             return None;
         }
         let (mut binding, mut snapshot) = (self.metadata.binding, None);
-        if let Some(open) = &self.transaction.open {
+        if let Some(open) = &self.open {
             if open.isolation != Isolation::ReadCommitted
                 || open.has_used_rows_of(table)
-                || !open.is_fresh(&self.handle)
+                || !open.is_fresh(cx.handle())
             {
                 return None;
             }
@@ -107,10 +112,10 @@ impl Runner {
                 (binding, snapshot) = (None, Some(&open.snapshot.as_ref()?.handle));
             }
         }
-        let (request, options) = (read.request(binding, context)?, self.options());
-        let scoped = snapshot.is_none().then(|| self.locking_handle(WhenLocked::Wait)).flatten();
-        let handle = snapshot.or(scoped.as_ref()).unwrap_or(&self.handle);
-        let reply = match self.transaction.is_open() {
+        let (request, options) = (read.request(binding, context)?, cx.options());
+        let scoped = snapshot.is_none().then(|| self.locks.locking_handle(cx, WhenLocked::Wait)).flatten();
+        let handle = snapshot.or(scoped.as_ref()).unwrap_or(cx.handle());
+        let reply = match self.is_open() {
             true => handle.execute_admitted(request, options).await,
             false => handle.execute(request, options).await,
         };
@@ -118,7 +123,7 @@ impl Runner {
     }
 
     /// Whether these operations are a whole transaction of a few inserts, which need neither follow-ups nor lock options.
-    fn suits_blind_transaction(&self, operations: &[Operation]) -> bool {
+    fn suits_blind_transaction(&self, cx: &SessionContext, operations: &[Operation]) -> bool {
         let is_insert =
             |own: &Operation| own.kind == OperationKind::Insert && own.table == operations[0].table;
         let is_plain = |table: &Arc<Schema>| {
@@ -131,19 +136,23 @@ impl Runner {
         (2..=BLIND_ROWS_MAX).contains(&operations.len())
             && operations.iter().all(is_insert)
             && operations.iter().map(Operation::body_bytes).sum::<usize>() <= BLIND_BYTES_MAX
-            && self.transaction.open.as_ref().is_some_and(Open::can_commit_blind)
-            && self.table_locks.is_none()
-            && !self.session.is_replica
-            && self.session.takes_shortcuts()
-            && self.handle.tables().with_id(operations[0].table).is_some_and(is_plain)
+            && self.open.as_ref().is_some_and(Open::can_commit_blind)
+            && self.locks.held.is_none()
+            && !cx.session.is_replica
+            && cx.session.takes_shortcuts()
+            && cx.handle.tables().with_id(operations[0].table).is_some_and(is_plain)
     }
 
     /// Commits with one round between the data nodes less. Returns `None` if that has had no effect.
-    async fn commit_blind(&mut self, inserts: &[Operation]) -> Result<Option<Results>, Failure> {
+    async fn commit_blind(
+        &mut self,
+        cx: &SessionContext,
+        inserts: &[Operation],
+    ) -> Result<Option<Results>, Failure> {
         let operations =
             Encoder { binding: self.metadata.binding, ..Encoder::default() }.encode(inserts.iter(), &[]);
-        let request = Request::BlindTransaction(operations, self.session.durability);
-        let result = match self.handle.submit(request).await {
+        let request = Request::BlindTransaction(operations, cx.session.durability);
+        let result = match cx.handle.submit(request).await {
             Answer::Statement { results, .. } => Ok(Some(results)),
             Answer::Failed(failure) if failure.error.code.class() != ErrorClass::Unknown => return Ok(None),
             Answer::Failed(failure) => Err(failure),
@@ -153,20 +162,21 @@ impl Runner {
             )
             .into()),
         };
-        self.transaction.open.iter_mut().for_each(Open::forget);
+        self.open.iter_mut().for_each(Open::forget);
         result
     }
 
     /// See [`Backend::look_up`](twofold_sql_exec::backend::Backend::look_up).
     pub(crate) async fn send_lookups(
         &mut self,
+        cx: &SessionContext,
         entries: &[Operation],
         row: &Operation,
         snapshot: Option<&dyn Snapshot>,
     ) -> Result<Option<Results>, Failure> {
         let Some(binding) = self.metadata.binding else { return Ok(None) };
         // Two direct reads cost less than one request to a coordinator.
-        if self.handle.host().has_only_local_primaries() {
+        if cx.handle.host().has_only_local_primaries() {
             return Ok(None);
         }
         let moment = match snapshot {
@@ -177,18 +187,18 @@ impl Runner {
             },
             None => None,
         };
-        if let Some(open) = &mut self.transaction.open {
-            open.stay(&self.handle).await?;
+        if let Some(open) = &mut self.open {
+            open.stay(cx.handle()).await?;
         }
-        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
-        let held = self.transaction.open.as_ref().map_or(&[][..], Open::held);
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.locks.held.as_ref());
+        let held = self.open.as_ref().map_or(&[][..], Open::held);
         let reads = Encoder { binding: None, holder, table_locks }.encode_lookups(
             (entries, row),
             binding,
             moment,
             held,
         );
-        match self.handle.run_together(reads, self.options(), self.transaction.is_open()).await {
+        match cx.handle.run_together(reads, cx.options(), self.is_open()).await {
             Ok(results) => Ok(Some(results)),
             Err(failure) if failure.error.code == ErrorCode::Timeout => Err(failure),
             Err(_) => Ok(None),
@@ -196,25 +206,26 @@ impl Runner {
     }
 
     /// Whether coordinators may lock and write rows by their entries for this session.
-    pub(super) fn follows_entries(&self) -> bool {
-        self.session.takes_shortcuts()
+    pub(super) fn follows_entries(&self, cx: &SessionContext) -> bool {
+        cx.session.takes_shortcuts()
     }
 
-    /// Like [`Runner::send_lookups`], for one entry and its row, which the open transaction locks.
+    /// Like [`Transactions::send_lookups`], for one entry and its row, which the open transaction locks.
     pub(crate) async fn lock_by_entry(
         &mut self,
+        cx: &SessionContext,
         entry: &Operation,
         row: &Operation,
         when_locked: WhenLocked,
     ) -> Result<Option<Results>, Failure> {
-        let (is_allowed, scoped) = (self.follows_entries(), self.handle_for(&[], when_locked));
-        let (Some(binding), Some(open)) = (self.metadata.binding, &mut self.transaction.open) else {
+        let (is_allowed, scoped) = (self.follows_entries(cx), self.locks.handle_for(cx, &[], when_locked));
+        let (Some(binding), Some(open)) = (self.metadata.binding, &mut self.open) else {
             return Ok(None);
         };
-        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.locks.held.as_ref());
         let encoder = Encoder { binding: None, holder, table_locks };
         if is_allowed && !open.has_deferred_updates() {
-            let handle = scoped.as_ref().unwrap_or(&self.handle);
+            let handle = scoped.as_ref().unwrap_or(cx.handle());
             match open.lock_by_entry(handle, (entry, row), binding, encoder).await {
                 // The general path deals with gates, large values and changed tables.
                 Err(failure)
@@ -233,23 +244,24 @@ impl Runner {
     /// See [`Backend::upsert`](twofold_sql_exec::backend::Backend::upsert).
     pub(crate) async fn send_upsert(
         &mut self,
+        cx: &SessionContext,
         operations: &[Operation],
         when_locked: WhenLocked,
     ) -> Result<Option<Results>, Failure> {
         let fits = operations.iter().map(Operation::body_bytes).sum::<usize>() <= ROW_BYTES_MAX;
         let Some((binding, insert)) = self.metadata.binding.zip(operations.last()) else { return Ok(None) };
-        if !fits || !self.follows_entries() {
+        if !fits || !self.follows_entries(cx) {
             return Ok(None);
         }
-        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.table_locks.as_ref());
+        let (holder, table_locks) = (self.metadata.holder.as_ref(), self.locks.held.as_ref());
         let holds_table = Encoder { binding: None, holder, table_locks }.holds(insert.table);
         let mut encoded = Operations { count: operations.len() as u16, bytes: Vec::new() };
         for (position, operation) in operations.iter().enumerate() {
             let intent = if position == 0 { Intent::Upsert } else { Intent::Any };
             Binding { holds_table, intent, ..binding }.encode(operation, &mut encoded.bytes);
         }
-        let scoped = self.handle_for(operations, when_locked);
-        match scoped.as_ref().unwrap_or(&self.handle).run_together(encoded, self.options(), false).await {
+        let scoped = self.locks.handle_for(cx, operations, when_locked);
+        match scoped.as_ref().unwrap_or(cx.handle()).run_together(encoded, cx.options(), false).await {
             Err(failure) if failure.error.code == ErrorCode::ConditionFalse => Ok(None),
             result => result.map(Some),
         }

@@ -2,15 +2,13 @@
 
 use twofold_sql_bind::tree::{NewRows, Statement};
 
-use crate::run::Runner;
+use super::Transactions;
+use crate::context::SessionContext;
 
-impl Runner {
+impl Transactions {
     /// Whether a statement has to be a transaction of its own to see one moment alone: it reads several rows, one after the other.
-    pub(crate) fn needs_transaction(&self, statement: &Statement) -> bool {
-        if self.transaction.open.is_some()
-            || !self.session.autocommit
-            || self.next_isolation().is_read_committed()
-        {
+    pub(crate) fn needs_transaction(&self, cx: &SessionContext, statement: &Statement) -> bool {
+        if self.open.is_some() || !cx.session.autocommit || self.next_isolation(cx).is_read_committed() {
             return false;
         }
         match statement {

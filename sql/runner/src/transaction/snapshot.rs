@@ -20,7 +20,8 @@ use twofold_sql_bind::tree::Statement;
 use twofold_sql_exec::{Consistency, IndexScan, Pending, Replies, Snapshot, statement::Compiled};
 use twofold_sql_syntax::ast::Isolation;
 
-use crate::{handle::Handle, run::Runner};
+use super::Transactions;
+use crate::{context::SessionContext, handle::Handle};
 
 /// An open snapshot. It is closed when this and its scans are dropped.
 #[derive(Debug)]
@@ -57,29 +58,29 @@ impl Snapshot for OpenSnapshot {
     }
 }
 
-impl Runner {
+impl Transactions {
     /// The level of the next transaction.
-    pub(crate) fn next_isolation(&self) -> Isolation {
-        self.session.next_isolation.or(self.transaction.statement_level).unwrap_or(self.session.isolation)
+    pub(crate) fn next_isolation(&self, cx: &SessionContext) -> Isolation {
+        cx.session.next_isolation.or(self.statement_level).unwrap_or(cx.session.isolation)
     }
 
-    pub(crate) fn read_consistency(&self) -> Consistency {
-        match &self.transaction.open {
+    pub(crate) fn read_consistency(&self, cx: &SessionContext) -> Consistency {
+        match &self.open {
             Some(open) if open.reads_snapshot => Consistency::Transaction,
-            None if !self.next_isolation().is_read_committed() => Consistency::StrictStatement,
+            None if !self.next_isolation(cx).is_read_committed() => Consistency::StrictStatement,
             _ => Consistency::Statement,
         }
     }
 
     /// The moment of the transaction's snapshot, if that is open and has all tables and indexes of this catalog.
     pub(crate) async fn transaction_moment(&self, catalog: u64) -> Option<Optimistic> {
-        let snapshot = self.transaction.open.as_ref()?.snapshot.as_ref()?;
+        let snapshot = self.open.as_ref()?.snapshot.as_ref()?;
         snapshot.handle.moment().await.filter(|moment| moment.catalog >= catalog)
     }
 
     /// Refuses to read a table whose purge ran in the transaction's snapshot and has ended. Some removed rows would reappear.
     pub(crate) fn check_snapshot_of(&self, statement: &Compiled) -> Result<(), SqlError> {
-        let open = self.transaction.open.as_ref().filter(|open| open.snapshot.is_some());
+        let open = self.open.as_ref().filter(|open| open.snapshot.is_some());
         let Some((catalog, origin)) =
             open.and_then(|open| open.snapshot_catalog.as_ref()).zip(statement.origin())
         else {
@@ -103,64 +104,64 @@ impl Runner {
 
     /// The epoch of the transaction's snapshot, if that is open.
     pub(crate) fn snapshot_epoch(&self) -> Option<Epoch> {
-        self.transaction.open.as_ref()?.snapshot.as_ref()?.epoch
+        self.open.as_ref()?.snapshot.as_ref()?.epoch
     }
 
     /// Opens the transaction's snapshot ahead of its first read. Returns whether it has.
-    pub(crate) async fn open_snapshot_early(&mut self) -> bool {
-        self.transaction.open.as_ref().is_some_and(|open| open.snapshot.is_none())
-            && self.open_snapshot(TableSet::ALL).await.is_ok()
+    pub(crate) async fn open_snapshot_early(&mut self, cx: &SessionContext) -> bool {
+        self.open.as_ref().is_some_and(|open| open.snapshot.is_none())
+            && self.open_snapshot(cx, TableSet::ALL).await.is_ok()
     }
 
     /// Closes such a snapshot if that read has not taken place. The read may yet wait for its table, and must then see a later moment.
     pub(crate) fn close_unused_snapshot(&mut self) {
-        self.transaction.open.iter_mut().for_each(|open| open.snapshot = None);
+        self.open.iter_mut().for_each(|open| open.snapshot = None);
     }
 
     /// A new optimistic snapshot for a statement.
     pub(crate) async fn open_optimistic_snapshot(
         &mut self,
+        cx: &SessionContext,
         tables: TableSet,
     ) -> Result<OpenSnapshot, Failure> {
-        self.transaction.stay(&self.handle).await?;
-        let is_exact = self.read_consistency() != Consistency::Statement;
-        let handle = self.handle().open_optimistic_snapshot(tables, is_exact).await?;
+        self.stay(cx.handle()).await?;
+        let is_exact = self.read_consistency(cx) != Consistency::Statement;
+        let handle = cx.handle().open_optimistic_snapshot(tables, is_exact).await?;
         // A client that has not heard from every worker pins the snapshot instead, whose reads would pass a table lock.
         if !self.metadata.deferred.is_empty() && handle.opening_round_trips().await > 0 {
             return Err(Error::new(ErrorCode::SnapshotTooOld, "the query must first hold its tables").into());
         }
-        Ok(self.snapshot_of(handle))
+        Ok(self.snapshot_of(cx, handle))
     }
 
-    fn snapshot_of(&self, handle: Handle) -> OpenSnapshot {
-        OpenSnapshot {
-            handle,
-            deadline: self.deadline,
-            is_admitted: self.transaction.open.is_some(),
-            epoch: None,
-        }
+    fn snapshot_of(&self, cx: &SessionContext, handle: Handle) -> OpenSnapshot {
+        OpenSnapshot { handle, deadline: cx.deadline, is_admitted: self.open.is_some(), epoch: None }
     }
 
     /// The transaction's snapshot if it reads one, or else a new one of these tables.
-    pub(crate) async fn open_snapshot(&mut self, tables: TableSet) -> Result<Rc<OpenSnapshot>, Failure> {
-        if let Some(open) = &mut self.transaction.open {
-            open.stay(&self.handle).await?;
+    pub(crate) async fn open_snapshot(
+        &mut self,
+        cx: &SessionContext,
+        tables: TableSet,
+    ) -> Result<Rc<OpenSnapshot>, Failure> {
+        if let Some(open) = &mut self.open {
+            open.stay(cx.handle()).await?;
             if let Some(snapshot) = &open.snapshot {
                 return Ok(snapshot.clone());
             }
         }
-        let consistency = self.read_consistency();
+        let consistency = self.read_consistency(cx);
         let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
-        let catalog = self.handle().tables();
+        let catalog = cx.handle().tables();
         let ahead = self.metadata.ahead.upgrade();
         let ahead = ahead.filter(|ahead| consistency == Consistency::Transaction && ahead.is_repeatable());
         let is_exact = consistency != Consistency::Statement && ahead.is_none();
-        let (handle, epoch) = self.handle().open_snapshot(tables, is_exact).await?;
+        let (handle, epoch) = cx.handle().open_snapshot(tables, is_exact).await?;
         if let Some(ahead) = ahead {
             ahead.expect_seals(&handle).await;
         }
-        let snapshot = Rc::new(OpenSnapshot { epoch: Some(epoch), ..self.snapshot_of(handle) });
-        if let Some(open) = self.transaction.open.as_mut().filter(|open| open.reads_snapshot) {
+        let snapshot = Rc::new(OpenSnapshot { epoch: Some(epoch), ..self.snapshot_of(cx, handle) });
+        if let Some(open) = self.open.as_mut().filter(|open| open.reads_snapshot) {
             open.snapshot_catalog = Some(catalog);
             open.snapshot = Some(snapshot.clone());
         }

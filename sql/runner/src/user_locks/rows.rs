@@ -19,7 +19,7 @@ use twofold_proto::{
 };
 use twofold_stream::lease::{LOCKS_TABLE, locks_table};
 
-use crate::{ddl::define, handle::Handle};
+use crate::{catalog::ensure, handle::Handle};
 
 /// How long a row lasts after its last write, in cluster time, unless that write asks for longer.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ pub(super) struct LockRows {
 impl LockRows {
     /// Creates the table if it is missing.
     pub async fn open(handle: &Handle) -> Result<LockRows, SqlError> {
-        Ok(LockRows { handle: handle.clone(), schema: define::ensure(handle, locks_table).await? })
+        Ok(LockRows { handle: handle.clone(), schema: ensure(handle, locks_table).await? })
     }
 
     /// Takes a lock if it is free or already has this token. Returns whether it did.

@@ -95,7 +95,7 @@ impl Session {
         mut random: Random,
     ) -> Session {
         runner.session.database = Some(OWN_DATABASE.into());
-        runner.last_pass_rows = *random.pick(&[1, 8, 100]);
+        runner.set_last_pass_rows(*random.pick(&[1, 8, 100]));
         if port.shared.mutation == Some(Mutation::RevisitOwnWrites) {
             runner.revisit_own_writes();
         }

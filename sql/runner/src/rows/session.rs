@@ -20,11 +20,12 @@ use twofold_sql_accounts::account::Grants;
 use twofold_sql_exec::Position;
 use twofold_sql_syntax::ast;
 
-use super::{
-    open::{Open, Receipt},
-    row_write::{NewRows, Refused},
+use super::write::{NewRows, Refused};
+use crate::{
+    Runner,
+    durable::await_safe,
+    transaction::{Open, Receipt},
 };
-use crate::{Runner, durable::await_safe};
 
 /// The pause before an independent write is repeated, after it has lost its transaction.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -85,13 +86,13 @@ impl RowSession {
     }
 
     async fn use_options(&mut self, options: Options) {
-        let (now, runner) = (self.runner.handle.now(), &mut self.runner);
-        runner.update_settings(now).await;
-        runner.session.lock_wait_timeout = runner.session.cluster.map(|cluster| cluster.lock_wait_timeout);
-        runner.session.durability = options.durability.or(self.durability);
-        runner.deadline = Some(now + options.deadline.unwrap_or(DEFAULT_DEADLINE));
-        if let Some(open) = &mut runner.transaction.open {
-            (open.durability, open.deadline) = (runner.session.durability, runner.deadline);
+        let (now, cx) = (self.runner.handle.now(), &mut self.runner.cx);
+        cx.update_settings(now).await;
+        cx.session.lock_wait_timeout = cx.session.cluster.map(|cluster| cluster.lock_wait_timeout);
+        cx.session.durability = options.durability.or(self.durability);
+        cx.deadline = Some(now + options.deadline.unwrap_or(DEFAULT_DEADLINE));
+        if let Some(open) = self.runner.transaction.current() {
+            (open.durability, open.deadline) = (cx.session.durability, cx.deadline);
         }
     }
 
@@ -100,14 +101,13 @@ impl RowSession {
             Isolation::ReadCommitted => ast::Isolation::ReadCommitted,
             Isolation::Serializable => ast::Isolation::Serializable,
         });
-        self.runner.begin(None);
-        self.runner.transaction.open =
-            self.runner.transaction.open.take().map(|open| open.with_timestamp(timestamp));
+        self.runner.transaction.begin(&mut self.runner.cx, None);
+        self.runner.transaction.set_age(timestamp);
         self.positions.clear();
     }
 
-    fn open(open: &mut Option<Open>) -> Result<&mut Open, Error> {
-        open.as_mut().ok_or_else(|| Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended"))
+    fn open(open: Option<&mut Open>) -> Result<&mut Open, Error> {
+        open.ok_or_else(|| Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended"))
     }
 
     /// Commits the transaction if its last statement has succeeded, and else rolls it back.
@@ -115,13 +115,13 @@ impl RowSession {
         let result = match result {
             Ok(result) => result,
             Err(failure) => {
-                self.runner.roll_back().await;
+                self.runner.transaction.roll_back(&self.runner.cx).await;
                 return Err(failure);
             }
         };
-        let mut open = self.runner.transaction.open.take();
-        let open = RowSession::open(&mut open)?;
-        open.run(&self.runner.handle, &[], End::Commit).await?;
+        let mut open = self.runner.transaction.take();
+        let open = RowSession::open(open.as_mut())?;
+        open.run(&self.runner.cx.handle, &[], End::Commit).await?;
         Ok((result, open.receipt))
     }
 
@@ -130,13 +130,12 @@ impl RowSession {
         statement.begin.into_iter().for_each(|begin| self.begin(begin));
         let (state, mut outcome) = match statement.end {
             End::Rollback => {
-                self.runner.roll_back().await;
+                self.runner.transaction.roll_back(&self.runner.cx).await;
                 (TransactionState::Aborted, Ok((Results::default(), Receipt::default())))
             }
             End::Stay => {
                 let results = self.step(&statement, tables).await;
-                let receipt =
-                    self.runner.transaction.open.as_ref().map(|open| open.receipt).unwrap_or_default();
+                let receipt = self.runner.transaction.current().map(|open| open.receipt).unwrap_or_default();
                 (TransactionState::Open, results.map(|results| (results, receipt)))
             }
             End::Commit => {
@@ -166,19 +165,23 @@ impl RowSession {
 
     /// Runs all operations of a statement, or none.
     async fn step(&mut self, statement: &Statement, tables: &Tables) -> Result<Results, Failure> {
-        let open = RowSession::open(&mut self.runner.transaction.open)?;
+        let open = RowSession::open(self.runner.transaction.current())?;
         if statement.undo {
             let kept = self.positions.partition_point(|(number, _)| *number < statement.number);
             let first = self.positions.split_off(kept).into_iter().next();
             if let Some((_, position)) = first {
-                open.undo(&self.runner.handle, position).await?;
+                open.undo(&self.runner.cx.handle, position).await?;
             }
         }
         self.positions.push((statement.number, open.position()));
-        let entered = self.runner.enter();
+        let entered = self.runner.transaction.enter(&mut self.runner.cx);
         let results = self.run_operations(&statement.operations, tables).await;
         if statement.end == End::Stay {
-            self.runner.end_statement(entered, results.is_ok()).await.map_err(failure_of)?;
+            self.runner
+                .transaction
+                .end_statement(&self.runner.cx, entered, results.is_ok())
+                .await
+                .map_err(failure_of)?;
         }
         results
     }
@@ -205,8 +208,8 @@ impl RowSession {
                     .map(|operation| Operation::try_from(&operation))
                     .collect::<Result<_, _>>()
                     .map_err(Error::from)?;
-                let open = RowSession::open(&mut self.runner.transaction.open)?;
-                let own = open.run(&self.runner.handle, &plain, End::Stay).await;
+                let open = RowSession::open(self.runner.transaction.current())?;
+                let own = open.run(&self.runner.cx.handle, &plain, End::Stay).await;
                 let own = own.map_err(|failure| Failure {
                     operation: failure.operation.map(|at| done + at),
                     ..failure

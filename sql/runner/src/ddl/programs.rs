@@ -26,11 +26,11 @@ use twofold_sql_bind::{
 use twofold_sql_exec::backend::Backend;
 use twofold_sql_syntax::program::codes;
 
-use super::frame::no_such_definer;
-use crate::{
-    Runner,
-    ddl::define::{changed, check_database, database_collation},
+use super::{
+    SchemaChange,
+    define::{check_database, database_collation},
 };
+use crate::{Runner, catalog::changed, context::SessionContext, programs::no_such_definer};
 
 /// Reports the errors that MySQL finds while it parses a new program, and so without committing the open transaction.
 pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError> {
@@ -42,11 +42,13 @@ pub(crate) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError>
     }
 }
 
-impl Runner {
+impl SessionContext {
     pub(crate) async fn change_programs(&self, change: ProgramChange) -> Result<(), Error> {
         changed(self.handle(), CatalogChange::Program(Box::new(change))).await
     }
+}
 
+impl SchemaChange<'_> {
     /// CREATE, ALTER or DROP of a program.
     pub(crate) async fn define_program(
         &mut self,
@@ -103,7 +105,7 @@ impl Runner {
             stored.returns = programs::returned_type(&result.column);
         }
         let definer = programs::definer(&stored);
-        if self.definer_grants(&definer).await?.is_none() {
+        if self.runner.programs.definer_grants(&self.runner.cx, &definer).await?.is_none() {
             context.warnings.borrow_mut().push(Level::Note, no_such_definer(&definer));
         }
         Ok(stored)
@@ -145,7 +147,9 @@ impl Runner {
             Ok(())
         }
     }
+}
 
+impl Runner {
     /// The rows of ROUTINES, PARAMETERS or TRIGGERS.
     pub(crate) async fn rows_about_programs(&mut self, view: View) -> Result<Vec<Vec<Datum>>, SqlError> {
         let (catalog, identity) = (self.handle().tables(), self.session.identity.clone());

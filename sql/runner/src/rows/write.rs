@@ -283,14 +283,14 @@ impl Runner {
     /// Runs an operation as a statement would, so that it waits for schema changes instead of blocking them.
     async fn run_operation(&mut self, operation: Operation) -> Result<Results, SqlError> {
         self.began_after = self.handle.system_restart();
-        self.metadata.binding = Some(Binding {
+        let outer = self.transaction.bind(Some(Binding {
             catalog: self.version().number,
             waits_to_read: self.session.has_mysql_rules(),
             is_read_committed: self.transaction.level().is_some_and(|level| level.is_read_committed()),
             ..Binding::default()
-        });
+        }));
         let results = self.execute(&[operation], Route::Transaction(End::Stay)).await;
-        self.metadata.binding = None;
+        self.transaction.bind(outer);
         Ok(results?)
     }
 }
