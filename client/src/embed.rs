@@ -147,8 +147,7 @@ impl<W: Workload> Load<W> {
                     // Who does not wait for it any more needs no answer.
                     let _ = self.requests.swap_remove(place).1.send(answer);
                 }
-                client::Effect::Catalog { .. }
-                | client::Effect::Serves(_)
+                client::Effect::Serves(_)
                 | client::Effect::Clock(_)
                 | client::Effect::Version(_)
                 | client::Effect::Ended => {}

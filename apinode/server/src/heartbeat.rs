@@ -42,8 +42,7 @@ pub fn start(
     directory: Directory,
     metrics: DriverMetrics,
 ) -> Mailbox<Incarnation> {
-    let (mut client, sessions) = (Client::new(setup(Endpoint::node(node), config)), Mailbox::new());
-    client.hand_off_catalogs();
+    let (client, sessions) = (Client::new(setup(Endpoint::node(node), config)), Mailbox::new());
     let owner = HeartbeatOwner(directory.clone());
     tokio::task::spawn_local(Driver::new(client, owner, sessions.clone(), directory, metrics).run());
     sessions

@@ -306,15 +306,15 @@ impl Programs {
     }
 
     fn settle(&mut self, wanted: &mut Vec<Wanted>) {
+        if let Some((begun, catalog)) = self.client.take_catalog() {
+            let tables = Tables::new(begun, catalog.catalog(), self.partitions);
+            self.handle.tables().publish(tables.expect("management nodes check tables"));
+        }
         for effect in mem::take(&mut self.effects) {
             match effect {
                 client::Effect::Link(effect) => wanted.push(Wanted::Link(effect)),
                 client::Effect::Answer { token, answer, .. } => {
                     self.waiting.remove(&token).expect("each request is answered once").send(answer);
-                }
-                client::Effect::Catalog { begun, catalog } => {
-                    let tables = Tables::new(begun, &catalog, self.partitions);
-                    self.handle.tables().publish(tables.expect("management nodes check tables"));
                 }
                 client::Effect::Serves(serves) => _ = self.handle.serving().send_replace(serves),
                 client::Effect::Version(version) => self.handle.set_cluster_version(version),

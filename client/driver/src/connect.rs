@@ -143,7 +143,6 @@ impl Owner<Client> for ClientOwner {
             Effect::Ended => self.mailbox.stop(),
             Effect::Replies(replies) => unreachable!("no single operations are submitted: {replies:?}"),
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
-            Effect::Catalog { .. } => unreachable!("the client hands off its catalogs"),
         }
     }
 
@@ -241,7 +240,6 @@ pub fn connect_evaluating(
     let Connect { own, config, directory, tables, mailbox } = connect;
     let mut client =
         Client::with_grant(Setup { bounds, ..setup(own, &config) }, directory.credentials().grant());
-    client.hand_off_catalogs();
     client.set_evaluator(evaluator);
     local.iter().for_each(|node| client.set_local_node(node.life));
     let (waiting, mut handed_out) = (Waiting::default(), HandedOut::default());

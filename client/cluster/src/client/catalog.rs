@@ -4,6 +4,8 @@
 //! *barrier*, an empty change. Raft applies the lost request before the barrier or never, so the catalog after the barrier shows
 //! the outcome.
 
+use std::collections::BTreeMap;
+
 use twofold_proto::{
     catalog::Definitions,
     error::{Error, ErrorCode},
@@ -41,7 +43,7 @@ enum Stage {
 
 /// A change under way.
 #[derive(Debug)]
-pub(super) struct Change {
+struct Change {
     token: u64,
     change: CatalogChange,
     stage: Stage,
@@ -59,7 +61,7 @@ pub(super) struct Change {
 
 impl Change {
     /// When something is to be done about it.
-    pub fn due(&self) -> Time {
+    fn due(&self) -> Time {
         match self.stage {
             Stage::Waiting(at) => at.min(self.deadline),
             Stage::Sent(_) => self.check_at.min(self.deadline),
@@ -68,9 +70,29 @@ impl Change {
     }
 }
 
+/// The changes in progress.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    by_number: BTreeMap<u32, Change>,
+    next: u32,
+    /// Changes that wait for the disks before they are sent.
+    pub settling: usize,
+}
+
+impl Changes {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.by_number.is_empty()
+    }
+
+    pub fn due(&self) -> Time {
+        self.by_number.values().map(Change::due).min().unwrap_or(NEVER)
+    }
+}
+
 impl Client {
     pub(super) fn submit_change(&mut self, token: u64, change: CatalogChange) {
-        if self.changes.len() + self.settling_changes >= CHANGES_MAX {
+        if self.changes.by_number.len() + self.changes.settling >= CHANGES_MAX {
             let text = format!("{CHANGES_MAX} catalog changes are already in progress");
             return self.answer_error(token, Error::new(ErrorCode::Overloaded, text));
         }
@@ -82,8 +104,8 @@ impl Client {
     }
 
     pub(super) fn start_change(&mut self, token: u64, change: CatalogChange) {
-        let number = self.next_change;
-        self.next_change = number.wrapping_add(1);
+        let number = self.changes.next;
+        self.changes.next = number.wrapping_add(1);
         let (stage, deadline) = (Stage::Waiting(self.now), self.now + DEADLINE);
         let before = self.catalog.clone();
         let change = Change {
@@ -97,7 +119,7 @@ impl Client {
             before,
             error: None,
         };
-        let replaced = self.changes.insert(number, change);
+        let replaced = self.changes.by_number.insert(number, change);
         assert!(replaced.is_none(), "catalog change {number} is still in progress after 2^32 later changes");
         self.send_change(number, None);
     }
@@ -109,9 +131,9 @@ impl Client {
         let ids = || self.peers.keys().filter(|id| is_management(id) && is_connected(id)).copied();
         let next = ids().find(|id| last.is_some_and(|last| *id > last)).or_else(|| ids().next());
         let knows_version = self.is_ready();
-        let change = self.changes.get_mut(&number).expect("it is under way");
+        let change = self.changes.by_number.get_mut(&number).expect("it is under way");
         // The leader checks too, but it cannot see a field that the active version's encoding omits.
-        let objection = self.cluster_version.objection(&change.change);
+        let objection = self.cluster.version.objection(&change.change);
         let Some(id) = next.filter(|_| knows_version || objection.is_none()) else {
             change.stage = Stage::Waiting(self.now + RETRY_EVERY);
             return;
@@ -130,13 +152,13 @@ impl Client {
         (change.stage, change.check_at) = (Stage::Sent(id), self.now + CHECK_EVERY);
         let request = CatalogReq { request: number, change: sent };
         let link = self.links.get_mut(id).expect("just seen");
-        link.send_versioned(Kind::CatalogReq, self.cluster_version, &request);
+        link.send_versioned(Kind::CatalogReq, self.cluster.version, &request);
     }
 
     /// A management node has answered (`CatalogConf`).
     pub(super) fn on_catalog_conf(&mut self, link: LinkId, conf: CatalogConf) {
         // The answer to what was asked again elsewhere is not waited for.
-        let Some(change) = self.changes.get_mut(&conf.request) else { return };
+        let Some(change) = self.changes.by_number.get_mut(&conf.request) else { return };
         if change.stage != Stage::Sent(link) {
             return;
         }
@@ -187,7 +209,7 @@ impl Client {
 
     /// The link to a management node was replaced, so its requests are lost.
     pub(super) fn changes_lost(&mut self, link: LinkId) {
-        for change in self.changes.values_mut() {
+        for change in self.changes.by_number.values_mut() {
             if change.stage == Stage::Sent(link) {
                 (change.lost, change.is_barrier) = (true, true);
                 change.stage = Stage::Waiting(self.now);
@@ -200,9 +222,9 @@ impl Client {
         let version = self.catalog.version;
         let known = |change: &Change| matches!(change.stage, Stage::Known(needed) if needed <= version);
         let done: Vec<u32> =
-            self.changes.iter().filter(|(_, change)| known(change)).map(|(&n, _)| n).collect();
+            self.changes.by_number.iter().filter(|(_, change)| known(change)).map(|(&n, _)| n).collect();
         for number in done {
-            let change = self.changes.get_mut(&number).expect("listed");
+            let change = self.changes.by_number.get_mut(&number).expect("listed");
             if !change.is_barrier {
                 self.end_change(number, Ok(version));
                 continue;
@@ -219,10 +241,10 @@ impl Client {
     }
 
     fn end_change(&mut self, number: u32, result: Result<u64, Error>) {
-        let change = self.changes.remove(&number).expect("it is under way");
+        let change = self.changes.by_number.remove(&number).expect("it is under way");
         match result {
             Ok(number) => {
-                let version = CatalogVersion { begun: self.view.number.begun(), number };
+                let version = CatalogVersion { begun: self.cluster.view.number.begun(), number };
                 self.answer(change.token, Answer::Catalog(version));
             }
             Err(error) => self.answer_error(change.token, error),
@@ -230,22 +252,22 @@ impl Client {
     }
 
     pub(super) fn tick_changes(&mut self) {
-        let unanswered = self.changes.values().filter_map(|change| match change.stage {
+        let unanswered = self.changes.by_number.values().filter_map(|change| match change.stage {
             Stage::Sent(link) if change.check_at <= self.now => Some(link),
             _ => None,
         });
         let is_down = |link: &LinkId| self.links.get(*link).is_some_and(|link| !link.is_connected());
         let has_other =
             || self.peers.iter().any(|(link, peer)| matches!(peer, Peer::Management) && !is_down(link));
-        if !self.changes.is_empty() && has_other() {
+        if !self.changes.by_number.is_empty() && has_other() {
             for link in unanswered.filter(is_down).collect::<Vec<_>>() {
                 self.replace_management_link(link);
             }
         }
         let due: Vec<u32> =
-            self.changes.iter().filter(|(_, c)| c.due() <= self.now).map(|(&n, _)| n).collect();
+            self.changes.by_number.iter().filter(|(_, c)| c.due() <= self.now).map(|(&n, _)| n).collect();
         for number in due {
-            let change = self.changes.get_mut(&number).expect("listed");
+            let change = self.changes.by_number.get_mut(&number).expect("listed");
             if change.deadline > self.now {
                 if let Stage::Sent(_) = change.stage {
                     change.check_at = self.now + CHECK_EVERY;
@@ -264,7 +286,9 @@ impl Client {
             });
             self.end_change(number, Err(error));
         }
-        debug_assert!(self.changes.values().all(|change| change.due() > self.now && change.due() < NEVER));
+        debug_assert!(
+            self.changes.by_number.values().all(|change| change.due() > self.now && change.due() < NEVER)
+        );
     }
 }
 

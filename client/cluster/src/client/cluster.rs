@@ -1,4 +1,4 @@
-//! What the client knows of the cluster: config, view, catalog; its links, and which of them serves which partition.
+//! What the client knows of the cluster: config and view; its links, and which of them serves which partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 use twofold_proto::{
     catalog::Definitions,
     config::ClusterConfig,
-    format,
+    format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, Incarnation, PartitionId, WorkerId},
     link::{
         FrameHeader, Message, Messages, Received,
@@ -17,17 +17,12 @@ use twofold_proto::{
     message::{self, Kind, Life},
     partition_set::PartitionSet,
     placement::PartitionMap,
-    time::{ClusterClock, ClusterTime, Duration},
+    time::{ClusterClock, ClusterTime, Time},
     view::View,
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{Client, Effect, NEVER, calls::AHEAD, dependencies::TableDurability};
-use crate::request::CatalogVersion;
-
-/// How soon workers are told that the mark has moved, if something goes to them anyway; and at the latest.
-const MARK_EVERY: Duration = Duration::from_millis(20);
-const MARK_AT_LATEST: Duration = Duration::from_millis(200);
+use super::{Client, Effect, calls::AHEAD, dependencies::TableDurability};
 
 /// What is at the other end of a link.
 #[derive(Debug)]
@@ -77,6 +72,27 @@ impl Routes {
     }
 }
 
+/// The client's knowledge of the cluster, apart from the catalog.
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    pub config: Option<Arc<ClusterConfig>>,
+    /// The last configuration that was ignored for its older node lists. It applies if the cluster was recreated.
+    outdated_config: Option<Box<ClusterConfig>>,
+    /// The highest version in which a catalog has arrived.
+    pub version: ClusterVersion,
+    pub view: Arc<View>,
+    pub map: Arc<PartitionMap>,
+    /// To the primaries.
+    pub routes: Routes,
+    /// The newest that was seen in any frame.
+    pub epoch: Epoch,
+    pub clock: ClusterClock,
+    /// When it last learned of a system restart.
+    pub restarted_at: Time,
+    /// The last [`Effect::Serves`].
+    serves: bool,
+}
+
 impl Client {
     pub(super) fn connect_management(&mut self) {
         for endpoint in self.setup.management.clone() {
@@ -96,14 +112,14 @@ impl Client {
 
     fn remove_link(&mut self, link: LinkId) {
         self.peers.remove(&link);
-        self.catalog_receivers.remove(&link);
+        self.catalog.forget_link(link);
         self.links.remove(link);
         self.push_link_effect(LinkEffect::Close { link });
     }
 
     fn announce_view(&mut self, link: LinkId) {
-        if self.view.number.0 > 0 {
-            let view = &*self.view;
+        if self.cluster.view.number.0 > 0 {
+            let view = &*self.cluster.view;
             let link = self.links.get_mut(link).expect("it is there");
             link.send_later(Kind::ViewOrd as u8, 0, |out| view.put(out));
         }
@@ -149,7 +165,7 @@ impl Client {
         if let Some(Peer::Worker { known, marked, .. }) = self.peers.get_mut(&id) {
             *known = true;
             if *marked < mark {
-                self.mark_moved();
+                self.flushes.mark_moved(self.now);
             }
             self.hasten_heartbeat();
         }
@@ -159,8 +175,8 @@ impl Client {
     /// Says whether the cluster can be served, if that has changed.
     pub(super) fn tell_serves(&mut self) {
         let connected = |&link: &LinkId| self.links.get(link).is_some_and(|link| link.is_connected());
-        let serves = self.is_ready() && !self.stopping && self.routes.used.iter().all(connected);
-        if std::mem::replace(&mut self.serves, serves) != serves {
+        let serves = self.is_ready() && !self.is_stopping() && self.cluster.routes.used.iter().all(connected);
+        if std::mem::replace(&mut self.cluster.serves, serves) != serves {
             self.effects.push(Effect::Serves(serves));
         }
     }
@@ -210,7 +226,7 @@ impl Client {
             // A direct read may have seen a later one.
             *epoch = header.epoch.max(*epoch);
         }
-        self.epoch = self.epoch.max(header.epoch);
+        self.cluster.epoch = self.cluster.epoch.max(header.epoch);
         if received == Received::New {
             let mut ahead = Messages::new(payload);
             ahead.by_ref().take(AHEAD).for_each(|message| self.prefetch_call(message));
@@ -300,8 +316,8 @@ impl Client {
             }
             Kind::StatusConf => self.on_status_conf(link, body),
             Kind::TimeOrd => {
-                self.clock.observe(self.now, ClusterTime(Reader::new(body, "TimeOrd").u64()?));
-                self.effects.push(Effect::Clock(self.clock));
+                self.cluster.clock.observe(self.now, ClusterTime(Reader::new(body, "TimeOrd").u64()?));
+                self.effects.push(Effect::Clock(self.cluster.clock));
                 Ok(())
             }
             Kind::ViewOrd => {
@@ -317,11 +333,10 @@ impl Client {
             Kind::ConfigOrd => self.adopt_config(format::decode(body)?),
             Kind::ViewOrd => self.adopt_view(View::parse(body)?),
             Kind::CatalogOrd => {
-                let receiver = self.catalog_receivers.entry(link).or_default();
-                let Some(catalog) = receiver.receive(body, &self.catalog)? else { return Ok(()) };
+                let Some(catalog) = self.catalog.receive(link, body)? else { return Ok(()) };
                 let version = format::version_of(body);
-                if version > self.cluster_version {
-                    self.cluster_version = version;
+                if version > self.cluster.version {
+                    self.cluster.version = version;
                     self.effects.push(Effect::Version(version));
                 }
                 self.adopt_catalog(catalog);
@@ -335,11 +350,11 @@ impl Client {
     }
 
     fn adopt_config(&mut self, config: ClusterConfig) {
-        if self.config.as_deref() == Some(&config) {
+        if self.cluster.config.as_deref() == Some(&config) {
             return;
         }
-        if self.config.as_ref().is_some_and(|known| known.roster.revision > config.roster.revision) {
-            self.outdated_config = Some(Box::new(config));
+        if self.cluster.config.as_ref().is_some_and(|known| known.roster.revision > config.roster.revision) {
+            self.cluster.outdated_config = Some(Box::new(config));
             return;
         }
         self.tables = TableDurability::new(config.durability);
@@ -348,14 +363,14 @@ impl Client {
         if !config.roster.is_initial() {
             self.relink_management(&config);
         }
-        self.config = Some(config);
+        self.cluster.config = Some(config);
         self.connect_workers(false);
         self.tell_catalog();
     }
 
     /// Connects to added and moved management nodes, and disconnects from removed ones.
     fn relink_management(&mut self, config: &ClusterConfig) {
-        let former = self.config.as_deref().unwrap_or(config);
+        let former = self.cluster.config.as_deref().unwrap_or(config);
         let is_obsolete = |node| {
             let present = config.management_node(node);
             present.is_none() || present != former.management_node(node)
@@ -369,11 +384,9 @@ impl Client {
     }
 
     fn adopt_catalog(&mut self, catalog: Definitions) {
-        if self.has_catalog && catalog.version <= self.catalog.version {
+        if !self.catalog.adopt(catalog) {
             return;
         }
-        self.has_catalog = true;
-        self.catalog = catalog;
         self.tables.clear();
         self.announce_catalog();
         self.tell_catalog();
@@ -382,36 +395,31 @@ impl Client {
 
     /// Says which tables there are, once requests can be made.
     fn tell_catalog(&mut self) {
-        let begun = self.view.number.begun();
-        let version = Some(CatalogVersion { begun, number: self.catalog.version });
-        if self.is_ready() && self.told_catalog != version {
-            self.told_catalog = version;
-            match self.hands_off_catalogs {
-                true => self.untaken_catalog = Some((begun, self.catalog.clone())),
-                false => self.effects.push(Effect::Catalog { begun, catalog: self.catalog().clone() }),
-            }
+        if self.is_ready() {
+            self.catalog.offer(self.cluster.view.number.begun());
         }
         self.tell_serves();
     }
 
     fn adopt_view(&mut self, view: View) {
-        if view.number <= self.view.number {
+        if view.number <= self.cluster.view.number {
             return;
         }
         self.counters.views += 1;
-        let is_another = self.view.number.0 > 0 && !self.view.number.is_of_cluster_of(view.number);
-        if is_another || view.restart != self.view.restart {
+        let is_another =
+            self.cluster.view.number.0 > 0 && !self.cluster.view.number.is_of_cluster_of(view.number);
+        if is_another || view.restart != self.cluster.view.restart {
             // Cluster time may start again from an earlier value.
-            self.clock = ClusterClock::default();
-            if self.view.restart > 0 {
-                self.restarted_at = self.now;
+            self.cluster.clock = ClusterClock::default();
+            if self.cluster.view.restart > 0 {
+                self.cluster.restarted_at = self.now;
             }
         }
-        self.view = Arc::new(view);
+        self.cluster.view = Arc::new(view);
         if is_another {
             self.forget_cluster();
         }
-        let view = self.view.clone();
+        let view = self.cluster.view.clone();
         let gone = |peer: &Peer| match peer {
             Peer::Worker { life, .. } => !view.contains(life.node, life.incarnation),
             Peer::Management => false,
@@ -430,23 +438,23 @@ impl Client {
 
     /// The cluster was begun anew: nothing of what the former one had is there. Of tables it hears when there are some.
     fn forget_cluster(&mut self) {
-        self.catalog = Definitions::default();
+        self.catalog.clear();
         self.tables.clear();
-        self.epoch = Epoch::default();
+        self.cluster.epoch = Epoch::default();
         self.lose_held();
         // Revisions of the node lists start again too.
-        if let Some(config) = self.outdated_config.take().map(Arc::<ClusterConfig>::from) {
+        if let Some(config) = self.cluster.outdated_config.take().map(Arc::<ClusterConfig>::from) {
             self.effects.push(Effect::Config(config.clone()));
             self.relink_management(&config);
             self.tables = TableDurability::new(config.durability);
-            self.config = Some(config);
+            self.cluster.config = Some(config);
         }
     }
 
     /// Config or view is new: makes the links that are missing, and sends again what has lost its link or waited
     /// for a primary.
     fn connect_workers(&mut self, is_new_view: bool) {
-        let (Some(config), view) = (self.config.clone(), self.view.clone()) else { return };
+        let (Some(config), view) = (self.cluster.config.clone(), self.cluster.view.clone()) else { return };
         // Those that still copy, too: they keep the outcomes of what they are sent until its session has confirmed them.
         for member in &view.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
@@ -462,7 +470,7 @@ impl Client {
                 }
             }
         }
-        self.map = Arc::new(PartitionMap::new(&config, &view));
+        self.cluster.map = Arc::new(PartitionMap::new(&config, &view));
         self.find_routes();
         if is_new_view {
             self.reroute_snapshots(None);
@@ -476,30 +484,22 @@ impl Client {
 
     fn find_routes(&mut self) {
         let route = |partition| {
-            let primary = self.map.primary(partition)?;
-            self.links.to(primary, self.view.member(primary.node)?.incarnation)
+            let primary = self.cluster.map.primary(partition)?;
+            self.links.to(primary, self.cluster.view.member(primary.node)?.incarnation)
         };
-        self.routes = Routes::new(self.map.partitions(), route);
+        self.cluster.routes = Routes::new(self.cluster.map.partitions(), route);
         self.tell_serves();
     }
 
     /// The link to the partition's primary.
     #[inline]
     pub(super) fn route(&self, partition: PartitionId) -> LinkId {
-        self.routes.link(partition)
-    }
-
-    /// The mark is larger than what some worker was told.
-    pub(super) fn mark_moved(&mut self) {
-        if self.mark_at == NEVER {
-            self.mark_at = self.now + MARK_EVERY;
-        }
+        self.cluster.routes.link(partition)
     }
 
     /// Tells the workers of the mark. Those without a connection hear of it when they have one.
     pub(super) fn tick_mark(&mut self) {
-        if self.mark_at <= self.now {
-            self.mark_at = NEVER;
+        if self.flushes.tick(self.now) {
             let mark = self.session.mark();
             for (&id, peer) in &mut self.peers {
                 let Peer::Worker { marked, .. } = peer else { continue };
@@ -509,11 +509,6 @@ impl Client {
                     link.send_later(Kind::MarkOrd as u8, 0, |out| out.put_u64(mark));
                 }
             }
-            self.flush_at = self.flush_at.min(self.now + MARK_AT_LATEST);
-        }
-        if self.flush_at <= self.now {
-            self.flush_at = NEVER;
-            self.seal_all = true;
         }
     }
 

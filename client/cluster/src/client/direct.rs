@@ -80,13 +80,17 @@ impl Client {
 
     /// Whether every primary is in this process.
     pub fn has_only_local_primaries(&self) -> bool {
-        !self.routes.used.is_empty() && self.routes.used.iter().all(|&link| self.local_worker(link).is_some())
+        !self.cluster.routes.used.is_empty()
+            && self.cluster.routes.used.iter().all(|&link| self.local_worker(link).is_some())
     }
 
     /// Whether the steps since the last end of a turn have left nothing to send, as is usual after direct reads.
     #[inline]
     pub fn has_nothing_to_send(&self) -> bool {
-        self.direct.is_some() && !self.links.has_dirty() && !self.snapshots.has_fresh() && !self.seal_all
+        self.direct.is_some()
+            && !self.links.has_dirty()
+            && !self.snapshots.has_fresh()
+            && !self.flushes.seals_all()
     }
 
     /// Runs the reads that the last step has set aside.
@@ -121,7 +125,8 @@ impl Client {
     /// Returns whether the step of a scan is answered.
     fn read_step(&mut self, slot: u32, workers: &mut dyn LocalWorkers) -> bool {
         let call = self.calls.get(slot);
-        let Ok(address) = Address::of(call, self.view.number, &self.snapshots, &self.routes) else {
+        let Ok(address) = Address::of(call, self.cluster.view.number, &self.snapshots, &self.cluster.routes)
+        else {
             return false;
         };
         let Some(direct) = &mut self.direct else { return false };
@@ -145,8 +150,8 @@ impl Client {
         operations: &Operations,
         workers: &mut dyn LocalWorkers,
     ) -> u128 {
-        let (Some(direct), Some(config)) = (&mut self.direct, &self.config) else { return 0 };
-        let Ok(address) = Address::within(within, &self.snapshots, &self.routes) else { return 0 };
+        let (Some(direct), Some(config)) = (&mut self.direct, &self.cluster.config) else { return 0 };
+        let Ok(address) = Address::within(within, &self.snapshots, &self.cluster.routes) else { return 0 };
         let (mut keys, mut reader) =
             (mem::take(&mut direct.keys), Reader::new(&operations.bytes, "operations"));
         let offset = |reader: &Reader<'_>| operations.bytes.len() - reader.rest().len();
@@ -170,7 +175,7 @@ impl Client {
         let mut answered = 0;
         for reads in keys.chunk_by(|one, other| one.0 == other.0) {
             let (Some(direct), Ok(address)) =
-                (&mut self.direct, Address::within(within, &self.snapshots, &self.routes))
+                (&mut self.direct, Address::within(within, &self.snapshots, &self.cluster.routes))
             else {
                 break;
             };
@@ -216,7 +221,8 @@ impl Client {
     ) -> u64 {
         let (worker, asked) = (self.local_worker(link), keys.unwrap_or(1) as u64);
         let Some(direct) = &mut self.direct else { return 0 };
-        let (session, view, catalog) = (self.setup.incarnation, self.view.number, self.catalog.version);
+        let (session, view, catalog) =
+            (self.setup.incarnation, self.cluster.view.number, self.catalog.version);
         let requests = if keys.is_some() { Requests::Keys } else { Requests::Step }(&direct.request);
         let (read, mut reply) =
             (DirectRead { session, view, catalog, kind, requests }, mem::take(&mut direct.reply));
@@ -225,7 +231,7 @@ impl Client {
         direct.request.shrink_to(SPARE_BYTES_MAX);
         if let Some(Attempt::Answered { kind, epoch, dependency }) = attempt {
             // As with a frame, no later commit of this client precedes what it has read.
-            self.epoch = self.epoch.max(epoch);
+            self.cluster.epoch = self.cluster.epoch.max(epoch);
             if let Some(Peer::Worker { epoch: heard, .. }) = self.peers.get_mut(&link) {
                 *heard = epoch.max(*heard);
             }

@@ -1,10 +1,13 @@
 //! Calls on their way: sent, tried again, cancelled, swept at their deadlines.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use twofold_proto::{
     Durability,
     access::transaction_number,
     error::{Error, ErrorClass, ErrorCode},
     failure::{Failure, TransactionToken},
+    figure::{Figure, FigureKind, Times},
     format::ClusterVersion,
     ids::{Epoch, PartitionId, ViewNumber},
     link::links::LinkId,
@@ -12,14 +15,14 @@ use twofold_proto::{
         BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Optimistic, Outcome, ROLLBACK, ScanReq,
         SnapshotReq, Status, TransactionReq, TransactionState, UNDO, WhenLocked,
     },
-    time::Duration,
+    time::{Duration, Time},
     wire::Writer,
 };
 
 use crate::request::{Answer, Dependency};
 
 use super::{
-    Client, LEARNED_MAX, NEVER,
+    Client, NEVER,
     calls::{Call, Owner, Stage, Statement, Terms, Within, Work},
     cluster::Routes,
     direct::Deferred,
@@ -112,7 +115,68 @@ fn may_follow_scan(call: &Call) -> bool {
         && call.within.lock_options().when_locked == WhenLocked::Fail
 }
 
+/// The timers of calls, and the statistics of their attempts.
+#[derive(Debug)]
+pub(super) struct Dispatch {
+    /// Calls that wait for a moment to be sent.
+    timers: BTreeSet<(Time, u32)>,
+    /// When deadlines are looked at next.
+    next_sweep: Time,
+    /// How long calls took that have ended.
+    times: Times,
+    /// Messages tried again, by the error that they had failed with.
+    retried: BTreeMap<ErrorCode, u64>,
+}
+
+impl Default for Dispatch {
+    fn default() -> Dispatch {
+        Dispatch {
+            timers: BTreeSet::new(),
+            next_sweep: NEVER,
+            times: Times::default(),
+            retried: BTreeMap::new(),
+        }
+    }
+}
+
+impl Dispatch {
+    #[inline]
+    pub fn due(&self) -> Time {
+        self.timers.first().map_or(NEVER, |(at, _)| *at).min(self.next_sweep)
+    }
+
+    /// Has the deadlines looked at, after one has been shortened.
+    pub fn sweep_at(&mut self, now: Time) {
+        self.next_sweep = now;
+    }
+
+    pub fn retried(&self) -> &BTreeMap<ErrorCode, u64> {
+        &self.retried
+    }
+
+    pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
+        let help = "Time from sending a message to a data node until its response or cancellation";
+        tell(self.times.figure("client", "call_duration_seconds", help));
+        tell(Figure {
+            kind: FigureKind::Counter,
+            ..Figure::gauge("client", "retried", "Messages retried", self.retried.values().sum())
+        });
+    }
+}
+
 impl Client {
+    /// Sends the calls whose wait is over, and ends those that are past their deadlines.
+    pub(super) fn tick_calls(&mut self) {
+        while let Some(&(at, slot)) = self.dispatch.timers.first()
+            && at <= self.now
+        {
+            self.run_waiting(slot);
+        }
+        if self.dispatch.next_sweep <= self.now {
+            self.sweep();
+        }
+    }
+
     /// A call that `fill` gives a body to; to be launched.
     pub(super) fn open_call(
         &mut self,
@@ -123,7 +187,7 @@ impl Client {
         fill: impl FnOnce(&mut Vec<u8>),
     ) -> Result<u32, Error> {
         let (bounds, Terms { deadline, is_extensible, within, policy }) = (&self.setup.bounds, terms.into());
-        if self.stopping {
+        if self.is_stopping() {
             return Err(Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         // A rollback is small, makes room, and there is one for each open transaction at most.
@@ -149,7 +213,7 @@ impl Client {
         (call.policy, call.dependency, call.has_committed) = (policy, Epoch::default(), false);
         fill(&mut call.body);
         self.calls.bytes += call.body.len();
-        self.next_sweep = self.next_sweep.min(deadline);
+        self.dispatch.next_sweep = self.dispatch.next_sweep.min(deadline);
         Ok(slot)
     }
 
@@ -196,7 +260,7 @@ impl Client {
             self.ask(slot);
             return Ok(());
         }
-        let address = Address::of(call, self.view.number, &self.snapshots, &self.routes)?;
+        let address = Address::of(call, self.cluster.view.number, &self.snapshots, &self.cluster.routes)?;
         let to_partition = !matches!(call.work, Work::Statement(statement) if !statement.has(BEGIN));
         let id = if to_partition {
             nearby.unwrap_or(address.link(call.partition))
@@ -218,14 +282,14 @@ impl Client {
             Work::Statement(statement) => statement.has(COMMIT),
             _ => false,
         };
-        if call.since < self.restarted_at
+        if call.since < self.cluster.restarted_at
             && (commits && may_follow_scan(call) || super::restarts::may_rely_on_counter(call, &self.catalog))
         {
             let text = "the cluster restarted while the transaction was waiting";
             return Err(Blocked::Failed(Error::new(ErrorCode::PrimaryChanged, text)));
         }
         if commits {
-            if self.epoch == Epoch::default() {
+            if self.cluster.epoch == Epoch::default() {
                 // Without an epoch it could not be told later whether the outcome was forgotten. Every frame of a worker
                 // brings one, so anything that it answers will do.
                 let mark = self.session.mark();
@@ -238,8 +302,8 @@ impl Client {
                 return Err(Blocked::Full(Error::new(ErrorCode::Overloaded, text)));
             }
             call.token.commit_number = self.session.next_commit();
-            // After a system restart, `self.epoch` can still be from before it, and workers report such a token as expired.
-            call.token.epoch = self.epoch.max(Epoch::new(self.view.restart, 0));
+            // After a system restart, `self.cluster.epoch` can still be from before it, and workers report such a token as expired.
+            call.token.epoch = self.cluster.epoch.max(Epoch::new(self.cluster.view.restart, 0));
             call.committing = true;
         }
         if to_partition
@@ -259,7 +323,7 @@ impl Client {
                 Within::Locking(options) => link.send_locking(kind, options, |out| call.encode(slot, out)),
                 _ => link.send(kind as u8, 0, |out| call.encode(slot, out)),
             }
-            if commits && call.durability == Durability::Disk && self.cluster_version >= ClusterVersion::V25 {
+            if commits && call.durability == Durability::Disk && self.cluster.version >= ClusterVersion::V25 {
                 link.note_durable_commit();
             }
             return Ok(());
@@ -301,11 +365,11 @@ impl Client {
     pub(super) fn set_stage(&mut self, slot: u32, stage: Stage) {
         let call = &mut self.calls.slots[slot as usize];
         if let Stage::Waiting(at) | Stage::AskLater(at) = call.stage {
-            self.timers.remove(&(at, slot));
+            self.dispatch.timers.remove(&(at, slot));
         }
         call.stage = stage;
         if let Stage::Waiting(at) | Stage::AskLater(at) = stage {
-            self.timers.insert((at, slot));
+            self.dispatch.timers.insert((at, slot));
         }
     }
 
@@ -316,7 +380,7 @@ impl Client {
         let call = &mut self.calls.slots[slot as usize];
         assert_eq!(call.owner, Owner::Nobody, "its owner waits: {call:?}");
         call.error = None;
-        self.times.add(self.now.since(call.since));
+        self.dispatch.times.add(self.now.since(call.since));
         self.calls.bytes -= call.body.len();
         call.body.clear();
         call.body.shrink_to(SPARE_BYTES_MAX);
@@ -327,7 +391,7 @@ impl Client {
     pub(super) fn confirm(&mut self, slot: u32) {
         let call = &mut self.calls.slots[slot as usize];
         if std::mem::take(&mut call.committing) && self.session.answered(call.token.commit_number) {
-            self.mark_moved();
+            self.flushes.mark_moved(self.now);
         }
     }
 
@@ -353,7 +417,7 @@ impl Client {
 
     /// A view has come: what waits need not wait longer.
     pub(super) fn run_all_waiting(&mut self) {
-        for (_, slot) in self.timers.iter().copied().collect::<Vec<_>>() {
+        for (_, slot) in self.dispatch.timers.iter().copied().collect::<Vec<_>>() {
             if matches!(self.calls.get(slot).stage, Stage::Waiting(_) | Stage::AskLater(_)) {
                 self.run_waiting(slot);
             }
@@ -386,7 +450,7 @@ impl Client {
             return self.launch(slot);
         }
         if state == TransactionState::Aborted && self.may_retry(slot, &error) {
-            *self.retried.entry(error.code).or_default() += 1;
+            *self.dispatch.retried.entry(error.code).or_default() += 1;
             return self.wait(slot, Some(error));
         }
         if error.code == ErrorCode::RowTooLarge && self.repeat_as_job(slot, state) {
@@ -580,7 +644,7 @@ impl Client {
 
     /// Looks at all deadlines.
     pub(super) fn sweep(&mut self) {
-        self.next_sweep = NEVER;
+        self.dispatch.next_sweep = NEVER;
         let mut next = NEVER;
         for slot in 0..self.calls.slots.len() as u32 {
             let call = self.calls.get(slot);
@@ -593,8 +657,8 @@ impl Client {
                 self.expire(slot);
             }
         }
-        let next = next.min(self.next_sweep);
-        self.next_sweep = if next == NEVER { NEVER } else { next.max(self.now + SWEEP_EVERY) };
+        let next = next.min(self.dispatch.next_sweep);
+        self.dispatch.next_sweep = if next == NEVER { NEVER } else { next.max(self.now + SWEEP_EVERY) };
     }
 
     /// Answers a call at its deadline. What a worker is still at is given up.
@@ -604,7 +668,7 @@ impl Client {
             self.cancel(slot);
             let deadline = self.now + CANCEL_GRACE;
             self.calls.get_mut(slot).deadline = deadline;
-            self.next_sweep = self.next_sweep.min(deadline);
+            self.dispatch.next_sweep = self.dispatch.next_sweep.min(deadline);
             return;
         }
         self.cancel(slot);
@@ -634,8 +698,9 @@ impl Client {
         let Some(node) = link.map(|link| link.peer().node) else {
             return "timed out waiting for a response".into();
         };
-        let mut buddies = self.config.iter().flat_map(|config| self.view.buddies(config, node));
-        match buddies.any(|buddy| self.view.is_up(buddy)) {
+        let mut buddies =
+            self.cluster.config.iter().flat_map(|config| self.cluster.view.buddies(config, node));
+        match buddies.any(|buddy| self.cluster.view.is_up(buddy)) {
             true => format!("node {node} did not respond in time"),
             false => format!(
                 "node {node} did not respond in time, and no other node in its group is up: if the node is \
@@ -660,10 +725,7 @@ impl Client {
     /// The outcome of something that was reported as pending is known.
     pub(super) fn learn(&mut self, slot: u32, outcome: Outcome) {
         self.counters.learned += 1;
-        if self.learned.len() >= LEARNED_MAX {
-            self.learned.pop_first();
-        }
-        self.learned.insert(self.calls.get(slot).token.transaction, outcome);
+        self.session.learn(self.calls.get(slot).token.transaction, outcome);
     }
 
     pub(super) fn check_calls(&self) {
@@ -686,16 +748,21 @@ impl Client {
                 }
                 Stage::Waiting(at) | Stage::AskLater(at) => {
                     timers += 1;
-                    assert!(self.timers.contains(&(at, slot)), "call {slot} has no timer: {call:?}");
+                    assert!(self.dispatch.timers.contains(&(at, slot)), "call {slot} has no timer: {call:?}");
                 }
                 Stage::Held(_) => held += 1,
                 Stage::New | Stage::Free => panic!("call {slot} waits for nothing: {call:?}"),
             }
-            let swept =
-                call.owner == Owner::Nobody || self.next_sweep <= call.deadline.max(self.now + SWEEP_EVERY);
+            let swept = call.owner == Owner::Nobody
+                || self.dispatch.next_sweep <= call.deadline.max(self.now + SWEEP_EVERY);
             assert!(swept, "nobody looks at the deadline of call {slot}: {call:?}");
         }
-        assert_eq!(timers, self.timers.len(), "timers of calls that do not wait: {:?}", self.timers);
+        assert_eq!(
+            timers,
+            self.dispatch.timers.len(),
+            "timers of calls that do not wait: {:?}",
+            self.dispatch.timers
+        );
         assert_eq!(
             committing,
             self.session.open(),

@@ -241,11 +241,11 @@ impl Client {
         if self.held.lost {
             return Fate::Undone;
         }
-        if epoch.restart() >= self.view.restart {
+        if epoch.restart() >= self.cluster.view.restart {
             return if epoch <= mark.reached { Fate::Durable } else { Fate::NotYet };
         }
-        match self.view.keeps(epoch) {
-            _ if !self.view.knows_cuts_since(epoch) => Fate::Forgotten,
+        match self.cluster.view.keeps(epoch) {
+            _ if !self.cluster.view.knows_cuts_since(epoch) => Fate::Forgotten,
             // What a restart goes back to is durable.
             true => Fate::Durable,
             false => Fate::Undone,
@@ -347,14 +347,14 @@ impl Client {
         let Held { commits, answers, questions, safe, durable, look_at, .. } = &mut self.held;
         let for_safety =
             commits.keys().next_back().map(|key| key.0).max(answers.keys().next_back().map(|key| key.0));
-        let has_safe_epochs = self.cluster_version >= ClusterVersion::V25;
+        let has_safe_epochs = self.cluster.version >= ClusterVersion::V25;
         let safe_request = if has_safe_epochs { Kind::SafeReq } else { Kind::DurableReq };
         for (epoch, mark, kind) in
             [(for_safety, safe, safe_request), (questions.last().map(|key| key.0), durable, Kind::DurableReq)]
         {
             let Some(epoch) = epoch else { continue };
             look_at.get_or_insert(self.now + LOOK_EVERY);
-            let president = self.view.president().and_then(|node| self.view.member(node));
+            let president = self.cluster.view.president().and_then(|node| self.cluster.view.member(node));
             let link = president.and_then(|president| {
                 self.links.to(Endpoint::new(president.node, WorkerId(0)), president.incarnation)
             });

@@ -65,7 +65,7 @@ impl Client {
     }
 
     pub(super) fn submit_inspection(&mut self, token: u64, subject: Option<Subject>) {
-        let Some(config) = self.config.clone().filter(|_| self.is_ready()) else {
+        let Some(config) = self.cluster.config.clone().filter(|_| self.is_ready()) else {
             let error = Error::new(ErrorCode::NotServing, "the cluster state is not known yet");
             return self.answer_error(token, error);
         };
@@ -96,7 +96,7 @@ impl Client {
         let inspected = Box::new(Inspected {
             own: self.setup.own.node,
             config,
-            view: self.view.clone(),
+            view: self.cluster.view.clone(),
             management: management.into_iter().collect(),
             reports,
         });

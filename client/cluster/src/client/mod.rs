@@ -3,7 +3,9 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `cluster` | config, views, catalog; links to the workers, and which of them serves which partition |
+//! | `cluster` | config and views; links to the workers, and which of them serves which partition |
+//! | `known_catalog` | the newest catalog, and its hand-off to the driver |
+//! | `flushes` | when messages leave that can wait for others |
 //! | `calls` | messages that await an answer |
 //! | `dispatch` | calls on their way: sending, trying again, deadlines |
 //! | `direct` | reads from a worker in the same process |
@@ -45,8 +47,10 @@ mod dependencies;
 mod direct;
 mod dispatch;
 mod durable;
+mod flushes;
 mod heartbeat;
 mod inspect;
+mod known_catalog;
 mod large;
 mod lost_change;
 mod nearby;
@@ -64,46 +68,45 @@ mod stream;
 pub(crate) mod tests;
 mod transactions;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     Durability,
     access::Grant,
-    catalog::{CatalogReceiver, Definitions},
+    catalog::Definitions,
     config::ClusterConfig,
     counters,
     error::{Error, ErrorCode},
-    figure::{Figure, FigureKind, Times},
+    figure::Figure,
     format::ClusterVersion,
-    ids::{Endpoint, Epoch, Incarnation, TransactionId},
+    ids::{Endpoint, Epoch, Incarnation},
     limits::{CLIENT_LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     link::links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
-    message::{Catalog, Outcome},
+    message::Catalog,
     operation::OperationRef,
-    placement::PartitionMap,
     random::Random,
     time::{ClusterClock, Duration, Time},
     view::View,
 };
 
 pub use self::{origins::Origin, restarts::check_restart};
-use crate::request::{Answer, CatalogVersion, Dependency, HandedOut, Options, Policy, Request, Scope};
+use crate::request::{Answer, Dependency, HandedOut, Options, Policy, Request, Scope};
 use calls::{Calls, Owner, Terms, Within};
-use catalog::Change;
-use cluster::{Peer, Routes};
+use catalog::Changes;
+use cluster::{Cluster, Peer};
 use dependencies::TableDurability;
+use dispatch::Dispatch;
 use durable::{Basis, Held};
+use flushes::Flushes;
 use inspect::Inspections;
+use known_catalog::KnownCatalog;
 use large::Jobs;
 use operations::{Batches, UnsentReads};
 use ranges::Ranges;
 use session::Session;
 use snapshots::Snapshots;
-use transactions::Interactive;
+use transactions::Transactions;
 
 pub use large::{Evaluator, LARGE_REQUEST_BYTES_MAX};
 pub use replies::Replies;
@@ -224,13 +227,6 @@ pub enum Effect {
     Replies(Replies),
     /// A config was adopted: it says where the nodes are that [`LinkEffect::Connect`] names from now on.
     Config(Arc<ClusterConfig>),
-    /// Requests can be made, and these are the tables now.
-    Catalog {
-        /// When their cluster began, as `ViewNumber::begun` has it.
-        begun: u32,
-        /// The tables.
-        catalog: Arc<Catalog>,
-    },
     /// Whether every partition has a primary that this client is connected to; once it changes, from `false` on.
     Serves(bool),
     /// After [`Input::Stop`]: all is answered. The client may go once its links are written.
@@ -278,90 +274,62 @@ counters! {
     links_renewed;
 }
 
-/// Answers that came too late, kept for [`Request::Status`].
-const LEARNED_MAX: usize = 1 << 14;
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Running,
+    /// After [`Input::Stop`].
+    Stopping,
+    /// After [`Effect::Ended`].
+    Ended,
+}
 
 /// The machine. See the module.
 #[derive(Debug)]
 pub struct Client {
     setup: Setup,
-    links: Links,
-    peers: BTreeMap<LinkId, Peer>,
-    config: Option<Arc<ClusterConfig>>,
-    /// The last configuration that was ignored for its older node lists. It applies if the cluster was recreated.
-    outdated_config: Option<Box<ClusterConfig>>,
-    catalog: Definitions,
-    has_catalog: bool,
-    /// By the links to management nodes.
-    catalog_receivers: BTreeMap<LinkId, CatalogReceiver>,
-    /// Whether the driver calls [`Client::take_catalog`], and the catalog that it has yet to take.
-    hands_off_catalogs: bool,
-    untaken_catalog: Option<(u32, Definitions)>,
-    /// The highest version in which a catalog has arrived.
-    cluster_version: ClusterVersion,
-    /// The version of the last [`Effect::Catalog`].
-    told_catalog: Option<CatalogVersion>,
-    view: Arc<View>,
-    map: Arc<PartitionMap>,
-    /// To the primaries.
-    routes: Routes,
-    snapshots: Snapshots,
-    /// The last [`Effect::Serves`].
-    serves: bool,
-    /// The newest that was seen in any frame.
-    epoch: Epoch,
-    /// When it last learned of a system restart.
-    restarted_at: Time,
     /// Set if its certificate is restricted.
     grant: Option<Arc<Grant>>,
     now: Time,
-    clock: ClusterClock,
     random: Random,
+    phase: Phase,
+
+    // What it knows of the cluster, and its connections.
+    cluster: Cluster,
+    catalog: KnownCatalog,
+    tables: TableDurability,
+    links: Links,
+    peers: BTreeMap<LinkId, Peer>,
+    flushes: Flushes,
+    heartbeats: heartbeat::Heartbeats,
+    /// Set if its process has a data node.
+    direct: Option<Box<direct::Direct>>,
+
+    // The messages that await an answer.
     session: Session,
     calls: Calls,
-    batches: Batches,
-    ranges: Ranges,
+    dispatch: Dispatch,
     unsent_reads: UnsentReads,
     held: Held,
-    tables: TableDurability,
-    /// That of the request that is being submitted.
-    policy: Policy,
-    /// By the frontend's handle.
-    transactions: BTreeMap<u64, Interactive>,
+
+    // The requests in progress, by kind.
+    batches: Batches,
+    ranges: Ranges,
+    snapshots: Snapshots,
+    transactions: Transactions,
     jobs: Jobs,
-    changes: BTreeMap<u32, Change>,
-    next_change: u32,
-    /// Changes that wait for the disks before they are sent.
-    settling_changes: usize,
+    changes: Changes,
     inspections: Inspections,
     streams: stream::StreamRequests,
-    /// Calls that wait for a moment to be sent.
-    timers: BTreeSet<(Time, u32)>,
-    /// When deadlines are looked at next.
-    next_sweep: Time,
-    /// When transactions are looked for that are idle.
-    idle_at: Time,
-    /// When workers are told of the mark next; when that leaves at the latest.
-    mark_at: Time,
-    flush_at: Time,
-    seal_all: bool,
-    /// Outcomes learned after they were reported as pending.
-    learned: BTreeMap<TransactionId, Outcome>,
+    /// That of the request that is being submitted.
+    policy: Policy,
+
+    // Its output.
     handed_out: Option<Box<dyn HandedOut>>,
     replies: Replies,
     effects: Vec<Effect>,
     counters: Counters,
-    /// How long calls took that have ended.
-    times: Times,
-    /// Messages tried again, by the error that they had failed with.
-    retried: BTreeMap<ErrorCode, u64>,
-    stopping: bool,
     /// See [`Client::take_fan_out`].
     fans_out: bool,
-    /// Set if its process has a data node.
-    direct: Option<Box<direct::Direct>>,
-    heartbeats: heartbeat::Heartbeats,
-    ended: bool,
 }
 
 impl Client {
@@ -375,66 +343,42 @@ impl Client {
         Client {
             links: Links::new(setup.own, setup.incarnation, &setup.cluster),
             peers: BTreeMap::new(),
-            config: None,
-            outdated_config: None,
-            catalog: Definitions::default(),
-            catalog_receivers: BTreeMap::new(),
-            hands_off_catalogs: false,
-            untaken_catalog: None,
-            has_catalog: false,
-            cluster_version: ClusterVersion::default(),
-            told_catalog: None,
-            view: Arc::default(),
-            map: Arc::default(),
-            routes: Routes::default(),
-            snapshots: Snapshots::default(),
-            serves: false,
-            epoch: Epoch::default(),
-            restarted_at: Time(0),
             grant: None,
             now: Time::default(),
-            clock: ClusterClock::default(),
             random: Random::new(setup.seed),
+            phase: Phase::Running,
+            cluster: Cluster::default(),
+            catalog: KnownCatalog::default(),
+            tables: TableDurability::default(),
+            flushes: Flushes::default(),
+            heartbeats: Default::default(),
             session: Session::default(),
             calls: Calls::default(),
-            batches: Batches::default(),
-            ranges: Ranges::default(),
+            dispatch: Dispatch::default(),
             unsent_reads: UnsentReads::default(),
             held: Held::default(),
-            tables: TableDurability::default(),
-            policy: Policy::default(),
-            transactions: BTreeMap::new(),
+            batches: Batches::default(),
+            ranges: Ranges::default(),
+            snapshots: Snapshots::default(),
+            transactions: Transactions::default(),
             jobs: Jobs::default(),
-            changes: BTreeMap::new(),
-            next_change: 0,
-            settling_changes: 0,
+            changes: Changes::default(),
             inspections: Inspections::default(),
             streams: Default::default(),
-            timers: BTreeSet::new(),
-            next_sweep: NEVER,
-            idle_at: NEVER,
-            mark_at: NEVER,
-            flush_at: NEVER,
-            seal_all: false,
-            learned: BTreeMap::new(),
-            handed_out: None,
+            policy: Policy::default(),
             replies: Replies::default(),
-            effects: Vec::new(),
             counters: Counters::default(),
-            times: Times::default(),
-            retried: BTreeMap::new(),
-            stopping: false,
-            fans_out: false,
             direct: None,
-            heartbeats: Default::default(),
-            ended: false,
+            handed_out: None,
+            effects: Vec::new(),
+            fans_out: false,
             setup,
         }
     }
 
     /// The config, once a management node has sent it.
     pub fn config(&self) -> Option<&Arc<ClusterConfig>> {
-        self.config.as_ref()
+        self.cluster.config.as_ref()
     }
 
     /// The tables; version 0 before a management node has sent them.
@@ -448,41 +392,35 @@ impl Client {
         Client { grant, ..Client::new(Setup { incarnation, ..setup }) }
     }
 
-    /// Replaces [`Effect::Catalog`], which copies the whole catalog, by [`Client::take_catalog`].
-    pub fn hand_off_catalogs(&mut self) {
-        self.hands_off_catalogs = true;
-    }
-
     /// The start time of the cluster and its catalog, if that has changed since the last call.
     #[inline]
     pub fn take_catalog(&mut self) -> Option<(u32, Definitions)> {
-        self.untaken_catalog.as_ref()?;
-        self.untaken_catalog.take()
+        self.catalog.take()
     }
 
     /// The highest cluster version that a management node has reported.
     pub fn cluster_version(&self) -> ClusterVersion {
-        self.cluster_version
+        self.cluster.version
     }
 
     /// The view that it has adopted; number 0 before the first.
     pub fn view(&self) -> &Arc<View> {
-        &self.view
+        &self.cluster.view
     }
 
     /// The newest epoch that it has heard of.
     pub fn epoch(&self) -> Epoch {
-        self.epoch
+        self.cluster.epoch
     }
 
     /// Its estimate of cluster time.
     pub fn clock(&self) -> ClusterClock {
-        self.clock
+        self.cluster.clock
     }
 
     /// Whether it knows config, view and catalog, so that requests can be made.
     pub fn is_ready(&self) -> bool {
-        self.config.is_some() && self.view.number.0 > 0 && self.has_catalog
+        self.cluster.config.is_some() && self.cluster.view.number.0 > 0 && self.catalog.is_known()
     }
 
     /// For the driver: whether a scan or a snapshot has sent something to the workers since the last call.
@@ -498,7 +436,7 @@ impl Client {
 
     /// Messages tried again, by the error that they had failed with.
     pub fn retried(&self) -> &BTreeMap<ErrorCode, u64> {
-        &self.retried
+        self.dispatch.retried()
     }
 
     /// The number of its commits up to which it has all answers.
@@ -524,6 +462,11 @@ impl Client {
             && self.transactions.is_empty()
             && self.snapshots.len() == 0
             && self.jobs.is_empty()
+    }
+
+    #[inline]
+    fn is_stopping(&self) -> bool {
+        self.phase != Phase::Running
     }
 
     /// Microseconds since 1970.
@@ -589,7 +532,7 @@ impl Client {
 
     fn submit(&mut self, token: u64, request: Request) {
         self.counters.submitted += 1;
-        if self.stopping && !matches!(request, Request::AwaitSafe(_)) {
+        if self.is_stopping() && !matches!(request, Request::AwaitSafe(_)) {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
         let (within, request) = match request {
@@ -656,15 +599,8 @@ impl Client {
     }
 
     fn on_timer(&mut self) {
-        while let Some(&(at, slot)) = self.timers.first()
-            && at <= self.now
-        {
-            self.run_waiting(slot);
-        }
-        if self.next_sweep <= self.now {
-            self.sweep();
-        }
-        if self.idle_at <= self.now {
+        self.tick_calls();
+        if self.transactions.due() <= self.now {
             self.forget_idle();
         }
         self.jobs.wake(self.now);
@@ -685,7 +621,7 @@ impl Client {
             let replies = std::mem::replace(&mut self.replies, empty);
             self.effects.push(Effect::Replies(replies));
         }
-        if self.stopping {
+        if self.is_stopping() {
             self.try_end();
         }
         std::mem::swap(&mut self.effects, effects);
@@ -693,7 +629,7 @@ impl Client {
 
     /// After [`Input::Stop`]: ends the session when everything is answered.
     fn try_end(&mut self) {
-        if self.ended
+        if self.phase == Phase::Ended
             || self.calls.has_owned()
             || self.held.has_answers()
             || !self.changes.is_empty()
@@ -704,7 +640,7 @@ impl Client {
         {
             return;
         }
-        self.ended = true;
+        self.phase = Phase::Ended;
         // Somebody may yet ask for the outcome of what was reported as pending.
         if self.session.open() == 0 {
             self.send_session_end();
@@ -739,7 +675,9 @@ impl Machine for Client {
             }
             Input::Timer => self.on_timer(),
             Input::Stop => {
-                self.stopping = true;
+                if self.phase == Phase::Running {
+                    self.phase = Phase::Stopping;
+                }
                 self.tell_serves();
             }
         }
@@ -751,39 +689,32 @@ impl Machine for Client {
         if self.peers.is_empty() {
             return Some(self.now);
         }
-        let waiting = self.timers.first().map_or(NEVER, |(at, _)| *at);
-        let due = waiting.min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
+        let due = self.dispatch.due().min(self.transactions.due()).min(self.flushes.due());
         let mut due =
             due.min(self.held.due()).min(self.jobs.due()).min(self.streams.due()).min(self.heartbeats.due);
         // These are usually empty, and even an empty iteration is noticeable here.
         if !self.changes.is_empty() || !self.inspections.is_empty() || self.snapshots.is_opening() {
-            let changes = self.changes.values().map(Change::due).min().unwrap_or(NEVER);
-            due = due.min(changes).min(self.inspections.due()).min(self.snapshots.due());
+            due = due.min(self.changes.due()).min(self.inspections.due()).min(self.snapshots.due());
         }
         (due != NEVER).then_some(due)
     }
 
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         self.counters.figures().into_iter().for_each(&mut *tell);
-        let help = "Time from sending a message to a data node until its response or cancellation";
-        tell(self.times.figure("client", "call_duration_seconds", help));
-        tell(Figure {
-            kind: FigureKind::Counter,
-            ..Figure::gauge("client", "retried", "Messages retried", self.retried.values().sum())
-        });
+        self.dispatch.figures(tell);
         self.direct.iter().for_each(|direct| direct.figures(tell));
         let mut gauge = |name, help, value| tell(Figure::gauge("client", name, help, value));
         gauge("calls", "Requests in flight", self.calls.iter().count() as u64);
         gauge("transactions", "Open interactive transactions", self.transactions.len() as u64);
         gauge("result_bytes", "Bytes of results not yet sent", self.result_bytes() as u64);
-        gauge("view", "Number of the client's current membership view", self.view.number.counter());
-        gauge("epoch", "Latest epoch known to the client", self.epoch.counter());
+        gauge("view", "Number of the client's current membership view", self.cluster.view.number.counter());
+        gauge("epoch", "Latest epoch known to the client", self.cluster.epoch.counter());
     }
 
     fn check(&self) {
         self.check_calls();
         self.check_transactions();
-        for (id, link) in self.routes.links.iter().map(|&id| (id, self.links.get(id))) {
+        for (id, link) in self.cluster.routes.links.iter().map(|&id| (id, self.links.get(id))) {
             assert_eq!(link.is_none(), id == LinkId::NONE, "a route over {id:?}, which is gone");
         }
     }
@@ -809,9 +740,9 @@ impl Linked for Client {
         self.now = self.now.max(now);
         self.unsent_reads.clear();
         self.pin_fresh_snapshot();
-        let all = std::mem::take(&mut self.seal_all);
+        let all = self.flushes.take_seal_all();
         // Heartbeats also go to joining workers, which have no epoch yet and would refuse this one.
-        let epoch = if self.heartbeats.are_sent() { Epoch::default() } else { self.epoch };
+        let epoch = if self.heartbeats.are_sent() { Epoch::default() } else { self.cluster.epoch };
         self.links.seal(epoch, all);
     }
 }

@@ -269,7 +269,7 @@ impl Client {
                 "the cluster state has not been received from a management node yet",
             )
         };
-        self.config.as_ref().map(|config| config.partitions).ok_or_else(unknown)
+        self.cluster.config.as_ref().map(|config| config.partitions).ok_or_else(unknown)
     }
 
     pub(super) fn submit_independent(

@@ -49,7 +49,7 @@ impl Client {
         for slot in calls.map(|(slot, ..)| slot).collect::<Vec<_>>() {
             let call = self.calls.get_mut(slot);
             (call.deadline, call.is_extensible) = (self.now, false);
-            self.next_sweep = self.now;
+            self.dispatch.sweep_at(self.now);
         }
     }
 
@@ -57,7 +57,7 @@ impl Client {
     pub fn origins(&self) -> Vec<(TransactionId, Origin)> {
         let requests =
             self.locking_calls().map(|(_, call, token)| (call.token.transaction, Origin::Request(token)));
-        let interactive = self.transactions.iter().filter_map(|(&handle, transaction)| {
+        let interactive = self.transactions.by_handle.iter().filter_map(|(&handle, transaction)| {
             Some((transaction.id()?, self.jobs.token(handle).map_or(Origin::Handle(handle), Origin::Request)))
         });
         requests.chain(interactive).collect()
@@ -65,6 +65,6 @@ impl Client {
 
     /// Whether the interactive transaction with this handle is open, or about to begin.
     pub fn has_transaction(&self, handle: u64) -> bool {
-        self.transactions.contains_key(&handle) || self.jobs.has_transaction(handle)
+        self.transactions.by_handle.contains_key(&handle) || self.jobs.has_transaction(handle)
     }
 }

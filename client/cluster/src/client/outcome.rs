@@ -32,7 +32,7 @@ impl Client {
         if let Some(grant) = self.grant.as_ref().filter(|grant| !grant.owns(question.transaction.session)) {
             return self.answer_error(token, grant.denial("query the transaction of another certificate"));
         }
-        let learned = self.learned.get(&question.transaction).map(|&outcome| Status::Decided(outcome));
+        let learned = self.session.learned(question.transaction).map(Status::Decided);
         if let Some(status) = learned.filter(|_| !question.durable) {
             return self.answer(token, Answer::Status(status));
         }
@@ -63,11 +63,12 @@ impl Client {
     pub(super) fn ask(&mut self, slot: u32) {
         let &Call { token, disowned, .. } = self.calls.get(slot);
         let TransactionToken { transaction, commit_number, coordinator, partition, epoch, .. } = token;
-        let id = if !disowned && self.view.contains(coordinator.endpoint.node, coordinator.incarnation) {
-            self.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE)
-        } else {
-            self.route(partition)
-        };
+        let id =
+            if !disowned && self.cluster.view.contains(coordinator.endpoint.node, coordinator.incarnation) {
+                self.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE)
+            } else {
+                self.route(partition)
+            };
         if transaction.session == self.setup.incarnation {
             self.tell_mark(id);
         }
@@ -120,7 +121,7 @@ impl Client {
             }
             // The cluster took this session for ended and has forgotten; nobody will ever know.
             Status::Finished => {
-                let text = match call.token.epoch.restart() < self.view.restart {
+                let text = match call.token.epoch.restart() < self.cluster.view.restart {
                     true => "the whole cluster has restarted, and may have kept the commit",
                     false => "the outcome record expired while this client was disconnected from the cluster",
                 };
@@ -135,7 +136,7 @@ impl Client {
         if status == Status::AskElsewhere {
             return self.set_stage(slot, Stage::AskLater(self.now + ASK_EVERY));
         }
-        let learned = self.learned.get(&self.calls.get(slot).token.transaction).copied();
+        let learned = self.session.learned(self.calls.get(slot).token.transaction);
         self.answer_question(slot, learned.map_or(status, Status::Decided));
     }
 
@@ -197,7 +198,7 @@ impl Client {
         };
         let text = format!("{applied} and must not be repeated, but its result {cause}");
         let token = is_committed.then(|| call.users_token());
-        if is_committed && !self.learned.contains_key(&call.token.transaction) {
+        if is_committed && self.session.learned(call.token.transaction).is_none() {
             // The data nodes forget the outcome once it is answered, and the caller may still ask with the token.
             self.learn(slot, Outcome::Committed(epoch));
         }

@@ -21,7 +21,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Client,
+    Client, Phase,
     calls::{Owner, Stage, Terms, Within, Work},
     durable::Basis,
 };
@@ -143,7 +143,7 @@ impl Client {
             probe: None,
             terms: self.terms(step.deadline, within),
             step,
-            view: self.view.number,
+            view: self.cluster.view.number,
             left: 0,
             pieces: Vec::new(),
             failure: None,
@@ -161,7 +161,8 @@ impl Client {
             .partition
             .map_or_else(|| self.routes_within(range.terms.within).spread(), |partition| vec![partition]);
         let range = self.ranges.open.get_mut(&number).expect("it is under way");
-        (range.view, range.failure, range.dependency) = (self.view.number, None, Dependency::default());
+        (range.view, range.failure, range.dependency) =
+            (self.cluster.view.number, None, Dependency::default());
         range.until.clone_from(&range.step.range.to);
         let is_plain = !range.grouped && LockingProgram::parse(&range.step.program).is_none();
         let probes = to.len() >= PROBED_WORKERS_MIN.max(2 * range.step.rows as usize);
@@ -264,9 +265,9 @@ impl Client {
             return;
         }
         if let Some(failure) = &range.failure {
-            let moved = range.step.partition.is_none() && range.view != self.view.number;
+            let moved = range.step.partition.is_none() && range.view != self.cluster.view.number;
             let again = moved && failure.error.code.class() == ErrorClass::Temporary;
-            if again && self.now < range.terms.deadline && !self.stopping {
+            if again && self.now < range.terms.deadline && self.phase == Phase::Running {
                 let pieces = std::mem::take(&mut range.pieces);
                 self.ranges.bytes -= pieces.iter().map(|piece| piece.rows.len()).sum::<usize>();
                 self.counters.resent += 1;

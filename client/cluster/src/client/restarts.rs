@@ -98,13 +98,13 @@ impl Client {
 
     /// Makes a change once every commit that any client has had acknowledged is on disk.
     pub(super) fn settle_and_change(&mut self, token: u64, change: CatalogChange) {
-        let (restart, deadline) = (self.view.restart, self.now + DEFAULT_DEADLINE);
-        self.settling_changes += 1;
+        let (restart, deadline) = (self.cluster.view.restart, self.now + DEFAULT_DEADLINE);
+        self.changes.settling += 1;
         self.spawn_job(token, None, deadline.into(), |port| async move {
             let settled = settle(&port, restart, deadline).await;
             let id = port.id;
             port.wait(move |client| {
-                client.settling_changes -= 1;
+                client.changes.settling -= 1;
                 match settled {
                     Ok(()) => client.start_change(id, change),
                     Err(reason) => client.answer_error(id, not_made(&reason)),
@@ -122,7 +122,7 @@ fn not_made(reason: &str) -> Error {
 /// Waits until all commits that were acknowledged so far are on disk. Fails unless the cluster is still in system restart `restart`.
 async fn settle(port: &Port, restart: u16, deadline: Time) -> Result<(), String> {
     let epoch = acknowledged_epoch(port, deadline).await?;
-    let latest = port.with(|client| client.view.restart).await;
+    let latest = port.with(|client| client.view().restart).await;
     check_restart(restart, latest).map_err(|error| error.text)?;
     // Nothing has been committed since the state that the cluster loaded from its disks.
     if epoch.restart() < latest {

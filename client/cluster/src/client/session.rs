@@ -1,8 +1,11 @@
 //! The numbers that a session gives to its transactions and commits, and up to which commit it has the answers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use twofold_proto::limits::SESSION_UNCONFIRMED_MAX;
+use twofold_proto::{ids::TransactionId, limits::SESSION_UNCONFIRMED_MAX, message::Outcome};
+
+/// Outcomes that came too late, kept for [`Request::Status`](crate::request::Request::Status).
+const LEARNED_MAX: usize = 1 << 14;
 
 /// Numbers of one session.
 #[derive(Debug, Default)]
@@ -13,6 +16,8 @@ pub(super) struct Session {
     /// Of the commits above the mark, in order: whether the answer is there. The first is not.
     answered: VecDeque<bool>,
     open: usize,
+    /// Outcomes learned after they were reported as pending.
+    learned: BTreeMap<TransactionId, Outcome>,
 }
 
 impl Session {
@@ -61,6 +66,18 @@ impl Session {
     /// The commit number up to which all answers are there.
     pub fn mark(&self) -> u64 {
         self.mark
+    }
+
+    /// Records the outcome of a commit that was reported as pending.
+    pub fn learn(&mut self, transaction: TransactionId, outcome: Outcome) {
+        if self.learned.len() >= LEARNED_MAX {
+            self.learned.pop_first();
+        }
+        self.learned.insert(transaction, outcome);
+    }
+
+    pub fn learned(&self, transaction: TransactionId) -> Option<Outcome> {
+        self.learned.get(&transaction).copied()
     }
 
     /// How many commits have no answer.

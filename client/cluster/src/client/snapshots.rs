@@ -162,8 +162,9 @@ impl Client {
             Some(Peer::Worker { epoch, .. }) => *epoch,
             _ => Epoch::default(),
         };
-        let epoch = Epoch(self.routes.used.iter().map(epoch_of).min()?.0.checked_sub(1)?);
-        let (time, view, catalog) = (self.clock.read(self.now)?, self.view.number, self.catalog.version);
+        let epoch = Epoch(self.cluster.routes.used.iter().map(epoch_of).min()?.0.checked_sub(1)?);
+        let (time, view, catalog) =
+            (self.cluster.clock.read(self.now)?, self.cluster.view.number, self.catalog.version);
         Some(Optimistic { epoch, time, view, catalog })
     }
 
@@ -202,8 +203,8 @@ impl Client {
             users: 0,
             links: BTreeSet::new(),
             missing: BTreeSet::new(),
-            view: self.view.clone(),
-            map: self.map.clone(),
+            view: self.cluster.view.clone(),
+            map: self.cluster.map.clone(),
             detour: None,
             catalog: self.catalog.version,
             moment: optimistic,
@@ -271,19 +272,20 @@ impl Client {
     fn send_pins(&mut self, number: u64) {
         let is_local = self.has_only_local_primaries();
         let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
-        let is_up = |peer: &Peer| matches!(peer, Peer::Worker { life, .. } if self.view.is_up(life.node));
+        let is_up =
+            |peer: &Peer| matches!(peer, Peer::Worker { life, .. } if self.cluster.view.is_up(life.node));
         snapshot.links = match is_local {
             // Backups are pinned to outlast the primaries, which this client does not.
-            true => self.routes.used.clone(),
+            true => self.cluster.routes.used.clone(),
             false => self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect(),
         };
         snapshot.missing.clone_from(&snapshot.links);
-        (snapshot.view, snapshot.map) = (self.view.clone(), self.map.clone());
+        (snapshot.view, snapshot.map) = (self.cluster.view.clone(), self.cluster.map.clone());
         snapshot.catalog = self.catalog.version;
         (snapshot.pin, snapshot.stage) = (snapshot.pin + 1, Stage::Pinning(Vec::new()));
         let request = PinReq {
             pin: snapshot.pin,
-            view: self.view.number,
+            view: self.cluster.view.number,
             catalog: self.catalog.version,
             tables: snapshot.tables,
         };
@@ -309,7 +311,7 @@ impl Client {
         for link in std::mem::take(&mut snapshot.links) {
             if let Some(link) = self.links.get_mut(link) {
                 link.send_later(Kind::UnpinOrd as u8, 0, |out| out.put_u64(snapshot.pin));
-                self.flush_at = self.flush_at.min(self.now + FLUSH_WITHIN);
+                self.flushes.flush_by(self.now + FLUSH_WITHIN);
             }
         }
         snapshot.missing.clear();
@@ -356,7 +358,7 @@ impl Client {
                 link.send_later(Kind::SealReq as u8, 0, |out| put_control(out, &seal));
             }
         }
-        self.flush_at = self.flush_at.min(self.now + FLUSH_WITHIN);
+        self.flushes.flush_by(self.now + FLUSH_WITHIN);
         snapshot.stage = Stage::Sealing(epoch);
         snapshot.moment =
             Some(Optimistic { epoch, time, view: snapshot.view.number, catalog: snapshot.catalog });
@@ -482,7 +484,8 @@ impl Client {
                 (Stage::Open, Some(_)) => {}
                 // An unsealed backup may have taken over, and added commits to the snapshot's epoch.
                 (Stage::Open, None)
-                    if !snapshot.missing.is_empty() && may_have_failed_over(&snapshot.view, &self.view) =>
+                    if !snapshot.missing.is_empty()
+                        && may_have_failed_over(&snapshot.view, &self.cluster.view) =>
                 {
                     self.fail_snapshot(
                         number,
@@ -490,8 +493,8 @@ impl Client {
                     );
                 }
                 (Stage::Open, None)
-                    if self.routes.used.is_subset(&snapshot.links)
-                        && snapshot.view.switches() == self.view.switches() =>
+                    if self.cluster.routes.used.is_subset(&snapshot.links)
+                        && snapshot.view.switches() == self.cluster.view.switches() =>
                 {
                     snapshot.detour = None
                 }
@@ -506,18 +509,20 @@ impl Client {
                             .iter()
                             .filter(|replica| replica.state == MemberState::Up);
                         let links = owners.filter_map(|replica| {
-                            self.links
-                                .to(replica.endpoint, self.view.member(replica.endpoint.node)?.incarnation)
+                            self.links.to(
+                                replica.endpoint,
+                                self.cluster.view.member(replica.endpoint.node)?.incarnation,
+                            )
                         });
                         links
                             .filter(|link| snapshot.links.contains(link))
-                            .min_by_key(|&link| link != self.routes.link(partition))
+                            .min_by_key(|&link| link != self.cluster.routes.link(partition))
                     };
                     let (.., routes) = last.get_or_insert_with(|| {
                         (
                             snapshot.view.number,
                             snapshot.links.clone(),
-                            Arc::new(Routes::new(self.map.partitions(), route)),
+                            Arc::new(Routes::new(self.cluster.map.partitions(), route)),
                         )
                     });
                     snapshot.detour = Some(routes.clone());
@@ -528,7 +533,7 @@ impl Client {
 
     /// The routes for the requests of a scope.
     pub(super) fn routes_within(&self, within: Within) -> &Routes {
-        let Within::Snapshot(number) = within else { return &self.routes };
-        self.snapshots.reading(number).ok().and_then(|(.., detour)| detour).unwrap_or(&self.routes)
+        let Within::Snapshot(number) = within else { return &self.cluster.routes };
+        self.snapshots.reading(number).ok().and_then(|(.., detour)| detour).unwrap_or(&self.cluster.routes)
     }
 }

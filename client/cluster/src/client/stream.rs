@@ -74,12 +74,12 @@ impl Client {
         match request {
             // Any worker can relay the request to its node's disk.
             StreamRequest::Head(node) | StreamRequest::Log(node, _) => {
-                let member = self.view.member(*node)?;
+                let member = self.cluster.view.member(*node)?;
                 let worker = WorkerId((self.streams.next % u32::from(member.workers)) as u16);
                 self.links.to(Endpoint::new(*node, worker), member.incarnation)
             }
             StreamRequest::Export(export) => {
-                (export.partition.0 < self.map.partitions()).then(|| self.route(export.partition))
+                (export.partition.0 < self.cluster.map.partitions()).then(|| self.route(export.partition))
             }
             StreamRequest::Catalog(_) => {
                 let is_usable = |id: &LinkId| {

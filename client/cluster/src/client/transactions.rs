@@ -1,7 +1,7 @@
 //! Transactions: in one request, and interactive. A TC takes one request of a transaction at a time, so further
 //! statements wait here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     Durability,
@@ -136,6 +136,36 @@ fn coordinating(operations: &Operations, hint: Option<PartitionId>, partitions: 
     })
 }
 
+/// The interactive transactions.
+#[derive(Debug)]
+pub(super) struct Transactions {
+    /// By the frontend's handle.
+    pub by_handle: BTreeMap<u64, Interactive>,
+    /// When idle ones are looked for next.
+    idle_at: Time,
+}
+
+impl Default for Transactions {
+    fn default() -> Transactions {
+        Transactions { by_handle: BTreeMap::new(), idle_at: NEVER }
+    }
+}
+
+impl Transactions {
+    pub fn len(&self) -> usize {
+        self.by_handle.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_handle.is_empty()
+    }
+
+    #[inline]
+    pub fn due(&self) -> Time {
+        self.idle_at
+    }
+}
+
 impl Client {
     pub(super) fn submit_transaction(
         &mut self,
@@ -192,7 +222,7 @@ impl Client {
 
     /// The number by which data nodes know a transaction, once it has begun.
     pub(super) fn transaction_number(&self, handle: u64) -> Option<u64> {
-        Some(self.transactions.get(&handle)?.token?.transaction.number)
+        Some(self.transactions.by_handle.get(&handle)?.token?.transaction.number)
     }
 
     pub(super) fn lock_options(&self, locking: Locking) -> Result<LockOptions, Error> {
@@ -209,7 +239,7 @@ impl Client {
             skips_foreign_keys: locking.skips_foreign_keys,
             applies_sql_rules: locking.applies_sql_rules,
             is_verbatim: locking.is_verbatim,
-            skips_triggers: locking.skips_triggers && self.cluster_version >= ClusterVersion::V25,
+            skips_triggers: locking.skips_triggers && self.cluster.version >= ClusterVersion::V25,
         })
     }
 
@@ -225,7 +255,7 @@ impl Client {
 
     /// Answers a statement that needed nobody.
     pub(super) fn answer_empty(&mut self, token: u64, state: TransactionState, timestamp: u64) {
-        let (epoch, results) = (self.epoch, Results::new(0));
+        let (epoch, results) = (self.cluster.epoch, Results::new(0));
         self.answer(token, Answer::Statement { state, epoch, token: None, timestamp, results });
     }
 
@@ -243,14 +273,14 @@ impl Client {
             return self.refuse_statement(token, &statement, error);
         }
         // Who has waited too long for a lock can go on with the transaction, who is late cannot.
-        let lock_wait = self.config.as_ref().map_or(0, |config| config.lock_wait_timeout_ms);
+        let lock_wait = self.cluster.config.as_ref().map_or(0, |config| config.lock_wait_timeout_ms);
         let lock_wait = lock_wait.max(within.lock_options().timeout_ms);
         let patience = DEFAULT_DEADLINE.max(Duration::from_millis(lock_wait.into()) + LOCK_ANSWER_TIME);
         let deadline = self.deadline(statement.options.deadline.or(Some(patience)));
         let policy = self.policy.with(statement.options.durability);
         let terms = Terms { deadline, is_extensible: statement.options.deadline.is_none(), within, policy };
         let queued_max = self.setup.bounds.queued_statements;
-        let interactive = self.transactions.get_mut(&handle).expect("just seen");
+        let interactive = self.transactions.by_handle.get_mut(&handle).expect("just seen");
         if interactive.call.is_none() {
             return self.start_statement(token, terms, statement);
         }
@@ -274,7 +304,7 @@ impl Client {
         options: &Options,
     ) -> Result<(), Error> {
         let partitions = self.partitions()?;
-        let known = self.transactions.contains_key(&handle);
+        let known = self.transactions.by_handle.contains_key(&handle);
         let Some(begin) = begin else {
             let unknown = || {
                 let limit = self.idle_limit().as_millis();
@@ -304,8 +334,8 @@ impl Client {
             dependency: Dependency::default(),
             last_used: self.now,
         };
-        self.transactions.insert(handle, interactive);
-        self.idle_at = self.idle_at.min(self.now + self.idle_limit());
+        self.transactions.by_handle.insert(handle, interactive);
+        self.transactions.idle_at = self.transactions.idle_at.min(self.now + self.idle_limit());
         Ok(())
     }
 
@@ -313,7 +343,7 @@ impl Client {
     /// what it should have undone stands, and the numbers of the statements to come would be those of others.
     pub(super) fn refuse_statement(&mut self, token: u64, statement: &request::Statement, error: Error) {
         let handle = statement.handle;
-        let interactive = self.transactions.get(&handle).filter(|_| statement.begin.is_none());
+        let interactive = self.transactions.by_handle.get(&handle).filter(|_| statement.begin.is_none());
         let open = interactive.map(|interactive| (interactive.timestamp, interactive.call));
         let undoes = statement.undo && open.is_some();
         let (state, error) = match open {
@@ -332,7 +362,7 @@ impl Client {
 
     /// Nobody waits for the transaction any more.
     pub(super) fn abandon(&mut self, handle: u64) {
-        if self.transactions.contains_key(&handle) {
+        if self.transactions.by_handle.contains_key(&handle) {
             let text = format!("transaction {handle} was abandoned");
             self.end_now(handle, Error::new(ErrorCode::NoSuchTransaction, text));
         }
@@ -340,7 +370,9 @@ impl Client {
 
     /// Ends an open transaction without waiting for its statement under way, which fails so.
     fn end_now(&mut self, handle: u64, error: Error) {
-        let Some(slot) = self.transactions[&handle].call else { return self.end_interactive(handle) };
+        let Some(slot) = self.transactions.by_handle[&handle].call else {
+            return self.end_interactive(handle);
+        };
         self.cancel(slot);
         match self.calls.get(slot).stage {
             // Nothing of it is at a TC.
@@ -354,7 +386,7 @@ impl Client {
 
     /// Ends a transaction that has no statement under way, and says so to nobody but its TC.
     fn end_interactive(&mut self, handle: u64) {
-        let known = self.transactions.get(&handle).and_then(|interactive| interactive.token);
+        let known = self.transactions.by_handle.get(&handle).and_then(|interactive| interactive.token);
         self.statement_over(Some(handle), TransactionState::Aborted);
         let Some(known) = known else { return };
         let work = Work::Statement(Statement {
@@ -373,7 +405,9 @@ impl Client {
 
     /// How long a transaction may lie without a statement. Its TC ends it then, too.
     fn idle_limit(&self) -> Duration {
-        Duration::from_millis(self.config.as_ref().map_or(0, |config| config.idle_transaction_ms.into()))
+        Duration::from_millis(
+            self.cluster.config.as_ref().map_or(0, |config| config.idle_transaction_ms.into()),
+        )
     }
 
     /// Forgets transactions that their users have forgotten.
@@ -382,29 +416,31 @@ impl Client {
         let is_idle = |interactive: &Interactive| {
             interactive.call.is_none() && now.since(interactive.last_used) > limit
         };
-        self.transactions.retain(|_, interactive| !is_idle(interactive));
+        self.transactions.by_handle.retain(|_, interactive| !is_idle(interactive));
         // All are looked at each time, so not too often.
         let soon = now + (limit / 8).clamp(IDLE_SWEEP_MIN, IDLE_SWEEP_MAX);
-        self.idle_at = match self.transactions.values().map(|interactive| interactive.last_used).min() {
-            Some(earliest) => soon.max(earliest + limit + Duration::from_nanos(1)),
-            None => NEVER,
-        };
+        self.transactions.idle_at =
+            match self.transactions.by_handle.values().map(|interactive| interactive.last_used).min() {
+                Some(earliest) => soon.max(earliest + limit + Duration::from_nanos(1)),
+                None => NEVER,
+            };
     }
 
     /// Takes the statements that wait for the one under way.
     pub(super) fn take_queue(&mut self, handle: u64) -> VecDeque<(u64, Terms, request::Statement)> {
-        std::mem::take(&mut self.transactions.get_mut(&handle).expect("it has a statement").queue)
+        std::mem::take(&mut self.transactions.by_handle.get_mut(&handle).expect("it has a statement").queue)
     }
 
     /// Runs a statement with large values as a job. If no statement has reached a coordinator yet, the job begins the
     /// transaction, with the same isolation level and timestamp.
     fn start_large_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
         let later = self.take_queue(statement.handle);
-        let Interactive { token: known, serializable, timestamp, .. } = self.transactions[&statement.handle];
+        let Interactive { token: known, serializable, timestamp, .. } =
+            self.transactions.by_handle[&statement.handle];
         let isolation = if serializable { Isolation::Serializable } else { Isolation::ReadCommitted };
         let begin = known.is_none().then_some(Begin { isolation, timestamp: Some(timestamp) });
         if begin.is_some() {
-            self.transactions.remove(&statement.handle);
+            self.transactions.by_handle.remove(&statement.handle);
         }
         self.start_statement_job(token, terms, request::Statement { begin, ..statement }, later);
     }
@@ -413,7 +449,7 @@ impl Client {
     /// the drop would accept it, while another already holds the transaction's rows in a new table of that name.
     fn check_written_tables(&self, handle: u64, last: &Operations) -> Result<(), Error> {
         let (catalog, Interactive { tables, catalog: began, .. }) =
-            (&self.catalog, &self.transactions[&handle]);
+            (&self.catalog, &self.transactions.by_handle[&handle]);
         let is_unknown = |table: TableId| table.0 >= catalog.next_table;
         let is_dropped = |table: &TableId| !is_unknown(*table) && catalog.owner_of(*table).is_none();
         if *began != catalog.version && tables.iter().any(is_dropped) {
@@ -433,7 +469,8 @@ impl Client {
 
     /// Records the tables that a successful statement of an interactive transaction has written.
     fn keep_tables(&mut self, slot: u32) {
-        let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        let Some(interactive) =
+            self.handle_of(slot).and_then(|handle| self.transactions.by_handle.get_mut(&handle))
         else {
             return;
         };
@@ -442,7 +479,8 @@ impl Client {
 
     /// Records what a statement of an interactive transaction has read.
     pub(super) fn keep_dependency(&mut self, slot: u32) {
-        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        if let Some(interactive) =
+            self.handle_of(slot).and_then(|handle| self.transactions.by_handle.get_mut(&handle))
         {
             // After a restart, the transaction is one that has begun again.
             interactive.dependency.epoch = self.calls.get(slot).dependency;
@@ -463,8 +501,9 @@ impl Client {
 
     /// Records the writes that the TC has made for a routine, as if this client had sent them.
     fn keep_routine_writes(&mut self, slot: u32, result: RoutineResult<'_>) {
-        let partitions = self.map.partitions();
-        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        let partitions = self.cluster.map.partitions();
+        if let Some(interactive) =
+            self.handle_of(slot).and_then(|handle| self.transactions.by_handle.get_mut(&handle))
         {
             interactive.locked = locks(interactive.locked, result.writes, result.count, false, partitions);
             interactive.keep_tables(result.writes);
@@ -473,7 +512,8 @@ impl Client {
 
     /// Likewise for the rows that a range write has locked in this table.
     fn keep_range_write(&mut self, slot: u32, table: TableId, result: &RangeResult) {
-        if let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        if let Some(interactive) =
+            self.handle_of(slot).and_then(|handle| self.transactions.by_handle.get_mut(&handle))
             && let Some(&partition) = result.partitions.first()
         {
             let earlier = interactive.locked.filter(|locked| locked.writes);
@@ -497,7 +537,7 @@ impl Client {
             return self.end_interactive(handle);
         }
         let partitions = self.partitions().expect("known since the transaction began");
-        let interactive = self.transactions.get(&handle).expect("it has a statement");
+        let interactive = self.transactions.by_handle.get(&handle).expect("it has a statement");
         let (timestamp, serializable, known) =
             (interactive.timestamp, interactive.serializable, interactive.token);
         if end == End::Rollback {
@@ -525,7 +565,7 @@ impl Client {
             .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
-                let interactive = self.transactions.get_mut(&handle).expect("just seen");
+                let interactive = self.transactions.by_handle.get_mut(&handle).expect("just seen");
                 let mut of_tables = || match interactive.dependency.is_durable {
                     true => Durability::Disk,
                     false => self.tables.of_operations(&self.catalog, &operations.bytes),
@@ -560,7 +600,7 @@ impl Client {
             End::Commit => TransactionState::Committed,
             End::Rollback => TransactionState::Aborted,
         };
-        let interactive = self.transactions.get(&handle).expect("it has a statement");
+        let interactive = self.transactions.by_handle.get(&handle).expect("it has a statement");
         self.answer_empty(token, state, interactive.timestamp);
         self.statement_over(Some(handle), state);
     }
@@ -576,7 +616,8 @@ impl Client {
     /// A statement was answered: the transaction ends, or goes on with the next.
     pub(super) fn statement_over(&mut self, handle: Option<u64>, state: TransactionState) {
         let Some(handle) = handle else { return };
-        let interactive = self.transactions.get_mut(&handle).expect("a statement of it was answered");
+        let interactive =
+            self.transactions.by_handle.get_mut(&handle).expect("a statement of it was answered");
         interactive.call = None;
         interactive.last_used = self.now;
         if state == TransactionState::Open {
@@ -585,7 +626,7 @@ impl Client {
             }
             return;
         }
-        let ended = self.transactions.remove(&handle).expect("just seen");
+        let ended = self.transactions.by_handle.remove(&handle).expect("just seen");
         for (token, _, statement) in ended.queue {
             if statement.end == End::Rollback {
                 self.answer_empty(token, TransactionState::Aborted, ended.timestamp);
@@ -680,7 +721,7 @@ impl Client {
         let call = self.calls.get(slot);
         let Some(handle) = self.handle_of(slot) else { return };
         if call.owner != Owner::Nobody
-            && let Some(interactive) = self.transactions.get_mut(&handle)
+            && let Some(interactive) = self.transactions.by_handle.get_mut(&handle)
         {
             interactive.token = Some(call.token);
         }
@@ -691,7 +732,7 @@ impl Client {
         if self.calls.get(slot).owner == Owner::Nobody {
             return self.release(slot);
         }
-        self.tell_statement(slot, TransactionState::Aborted, self.epoch, Results::new(0));
+        self.tell_statement(slot, TransactionState::Aborted, self.cluster.epoch, Results::new(0));
     }
 
     /// Answers a statement that has succeeded, and frees its call.
@@ -726,10 +767,12 @@ impl Client {
     fn keep_locks(&mut self, slot: u32) {
         let call = self.calls.get(slot);
         let Work::Statement(statement) = call.work else { return };
-        let Some(interactive) = statement.handle.and_then(|handle| self.transactions.get_mut(&handle)) else {
+        let Some(interactive) =
+            statement.handle.and_then(|handle| self.transactions.by_handle.get_mut(&handle))
+        else {
             return;
         };
-        let (serializable, partitions) = (interactive.serializable, self.map.partitions());
+        let (serializable, partitions) = (interactive.serializable, self.cluster.map.partitions());
         interactive.locked =
             locks(interactive.locked, &call.body, statement.operations, serializable, partitions);
     }
@@ -772,9 +815,9 @@ impl Client {
     }
 
     pub(super) fn check_transactions(&self) {
-        let looked_for = self.transactions.is_empty() || self.idle_at != NEVER;
+        let looked_for = self.transactions.is_empty() || self.transactions.idle_at != NEVER;
         assert!(looked_for, "nobody looks for idle ones of {} transactions", self.transactions.len());
-        for (handle, interactive) in &self.transactions {
+        for (handle, interactive) in &self.transactions.by_handle {
             let call = interactive.call.map(|slot| self.calls.get(slot));
             assert_eq!(call.is_none(), interactive.call.is_none(), "transaction {handle}");
             if let Some(call) = call {

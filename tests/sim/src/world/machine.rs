@@ -384,7 +384,6 @@ fn of_client(effect: client::Effect, effects: &mut Vec<Effect>) {
             }
         }
         client::Effect::Config(_)
-        | client::Effect::Catalog { .. }
         | client::Effect::Serves(_)
         | client::Effect::Clock(_)
         | client::Effect::Version(_)

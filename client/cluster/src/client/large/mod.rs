@@ -362,7 +362,8 @@ impl Client {
         }
         for (token, within, policy, statement) in job.waiting {
             self.policy = policy;
-            if statement.end == End::Rollback && !self.transactions.contains_key(&statement.handle) {
+            if statement.end == End::Rollback && !self.transactions.by_handle.contains_key(&statement.handle)
+            {
                 self.answer_empty(token, TransactionState::Aborted, self.timestamp());
             } else {
                 self.submit_statement(token, statement, within);

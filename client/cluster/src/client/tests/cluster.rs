@@ -31,7 +31,9 @@ fn it_asks_the_management_nodes_and_then_meets_every_worker() {
         |net: &Net| net.far.values().map(|far| far.to).filter(|to| to.node.0 > 2).collect::<Vec<_>>();
     let both = |node| [0, 1].map(|worker| Endpoint::new(NodeId(node), WorkerId(worker)));
     assert_eq!(workers(&net), [both(11), both(12)].concat());
-    assert!((0..PARTITIONS).all(|p| net.client.map.primary(PartitionId(p)).unwrap().node == NodeId(11)));
+    assert!(
+        (0..PARTITIONS).all(|p| net.client.cluster.map.primary(PartitionId(p)).unwrap().node == NodeId(11))
+    );
     assert!(net.catalogs.is_empty());
     net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
     assert!(net.client.is_ready());
@@ -374,7 +376,7 @@ fn a_lost_change_is_repeated_if_only_other_tables_have_changed() {
 fn the_client_finds_the_outcome_when_the_leader_steps_down_or_disappears() {
     for answers in [true, false] {
         let mut net = Net::ready(1);
-        net.client.cluster_version = ClusterVersion::NEWEST;
+        net.client.cluster.version = ClusterVersion::NEWEST;
         net.submit(7, Request::Change(CatalogChange::DropTable("t".into()).into()));
         settle(&mut net);
         assert!(change(&mut net, FIRST).is_some());
@@ -463,7 +465,7 @@ fn a_change_that_nobody_takes_fails_in_the_end() {
 #[test]
 fn a_new_catalog_is_announced_to_the_workers_that_have_pins() {
     let mut net = Net::ready(1);
-    net.client.cluster_version = ClusterVersion::NEWEST;
+    net.client.cluster.version = ClusterVersion::NEWEST;
     net.submit(
         1,
         Request::OpenSnapshot { handle: 1, tables: twofold_proto::ids::TableSet::ALL, is_exact: true },

@@ -200,6 +200,7 @@ impl Net {
         let mut effects = Vec::new();
         self.client.step(self.now, input, &mut effects);
         self.client.check();
+        self.catalogs.extend(self.client.take_catalog().map(|(begun, catalog)| (begun, catalog.version)));
         for effect in effects {
             match Client::link_effect(effect) {
                 Ok(LinkEffect::Connect { link, to }) => {
@@ -211,7 +212,6 @@ impl Net {
                 }
                 Ok(LinkEffect::Close { link }) => assert!(self.far.remove(&link).is_some()),
                 Ok(other) => panic!("{other:?}"),
-                Err(Effect::Catalog { begun, catalog }) => self.catalogs.push((begun, catalog.version)),
                 Err(Effect::Version(version)) => assert_eq!(version, self.client.cluster_version()),
                 Err(Effect::Serves(serves)) => self.serves.push(serves),
                 Err(effect) => self.effects.push(effect),
@@ -468,7 +468,7 @@ fn table(name: &str) -> Table {
 fn partitions_of_the_test_cluster_are_where_the_tests_take_them_to_be() {
     let net = Net::ready(1);
     for partition in 0..PARTITIONS {
-        let primary = net.client.map.primary(PartitionId(partition));
+        let primary = net.client.cluster.map.primary(PartitionId(partition));
         assert_eq!(primary, Some(worker(11 + partition % 2)));
     }
 }

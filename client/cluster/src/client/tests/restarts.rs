@@ -49,7 +49,7 @@ fn submitted(change: CatalogChange) -> Net {
     let mut net = Net::ready(1);
     let catalog = Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() };
     net.tell(FIRST, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::NEWEST, &catalog)));
-    net.client.cluster_version = ClusterVersion::NEWEST;
+    net.client.cluster.version = ClusterVersion::NEWEST;
     net.submit(7, Request::Change(change.into()));
     net
 }
@@ -133,7 +133,7 @@ fn a_change_is_not_sent_if_the_disks_stall_or_the_cluster_restarts() {
         net.turn();
         fail(&mut net);
         assert_eq!(net.failure().error.code, ErrorCode::Timeout, "case {case}");
-        assert_eq!((change(&mut net, FIRST), net.client.settling_changes), (None, 0), "case {case}");
+        assert_eq!((change(&mut net, FIRST), net.client.changes.settling), (None, 0), "case {case}");
     }
 }
 

@@ -124,7 +124,7 @@ fn a_whole_transaction_is_tried_again_by_the_client() {
 fn the_writes_of_a_scan_are_not_repeated_after_a_system_restart() {
     for (when_locked, restart) in [(WhenLocked::Fail, 1), (WhenLocked::Wait, 2), (WhenLocked::Fail, 2)] {
         let mut net = Net::ready(1);
-        net.client.cluster_version = ClusterVersion::NEWEST;
+        net.client.cluster.version = ClusterVersion::NEWEST;
         let members = net.view.members.clone();
         net.see_view(Vec::new());
         let request = Box::new(Request::Statement(statement(1, &[write(0)], End::Commit)));
@@ -637,7 +637,7 @@ fn a_transaction_that_its_user_has_forgotten_is_forgotten() {
     net.submit(3, Request::Statement(Statement { begin: None, ..statement(2, &[write(0)], End::Stay) }));
     let sent = net.one_statement(11);
     net.pass(4_000);
-    assert_eq!(net.client.transactions.keys().copied().collect::<Vec<_>>(), [50]);
+    assert_eq!(net.client.transactions.by_handle.keys().copied().collect::<Vec<_>>(), [50]);
     net.submit(4, Request::Statement(Statement { handle: 51, ..statement(2, &[write(0)], End::Stay) }));
     let failure = net.failure();
     assert_eq!((failure.error.code, failure.state), (ErrorCode::NoSuchTransaction, Aborted));
