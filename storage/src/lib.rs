@@ -9,6 +9,7 @@ mod inverted;
 pub mod lock;
 pub mod ordered;
 mod pages;
+pub mod place;
 pub mod range_lock;
 pub mod scan;
 pub mod store;

@@ -21,6 +21,7 @@ use crate::{
     fragment::{Fragment, Group},
     lock::LockKey,
     ordered::{BuildProgress, Indexes},
+    place::Place,
     versions::{AsOf, Versions, Watch},
 };
 
@@ -170,17 +171,6 @@ pub struct RangeStep<'a> {
     pub program: &'a [u8],
     /// Where to stop.
     pub limit: ScanLimit,
-}
-
-/// Where a row is, if it is there.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Place {
-    /// Its table.
-    pub table: TableId,
-    /// The partition.
-    pub partition: PartitionId,
-    /// Its tag.
-    pub tag: u32,
 }
 
 /// A row as it is, for comparing replicas.

@@ -19,7 +19,7 @@ use twofold_proto::{
 
 use crate::{
     arena::{ColdUsage, StoredRow},
-    store::Place,
+    place::Place,
 };
 
 mod merge;

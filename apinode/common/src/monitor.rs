@@ -17,7 +17,7 @@ use twofold_stream::{
     replication::link::{self, LINKS_TABLE, Link},
 };
 
-use crate::auth::lock;
+use crate::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -11,9 +11,10 @@ use tokio::{
 };
 use twofold_apinode_common::{
     auth::{
-        host, is_local_owner,
+        is_local_owner,
         limits::{Seat, Share},
     },
+    host,
     memory::{self, PartialRequest},
 };
 use twofold_expr::{

@@ -13,10 +13,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use twofold_apinode_common::{
-    auth::{host, lock, logins::Disconnect},
-    durations::Slow,
-};
+use twofold_apinode_common::{auth::logins::Disconnect, durations::Slow, host, lock};
 use twofold_expr::{
     error::{SqlError, codes},
     expression::function::Host,

@@ -11,7 +11,7 @@ use std::{
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_cluster_client::tables::Tables;
 use twofold_expr::value::Datum;
 use twofold_proto::{

@@ -10,7 +10,7 @@ use tokio::{
     sync::OwnedMutexGuard,
     time::{sleep, timeout},
 };
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_client_driver::{handle::Handle, scan::Steps};
 use twofold_cluster_client::request::{Answer, Operations, Options, Request, Results};
 use twofold_expr::error::SqlError;

@@ -13,10 +13,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-use twofold_apinode_common::{
-    auth::{host, lock},
-    memory,
-};
+use twofold_apinode_common::{host, lock, memory};
 use twofold_client_driver::{
     connect::{ClientOwner, cancel_commits, open_transactions},
     handle::{Handle, Holder},

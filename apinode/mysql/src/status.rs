@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_sql_runner::{Counter, Counts};
 
 /// One thread's counters, in cache lines of their own.

@@ -18,7 +18,7 @@ use std::{
 
 use tokio::time::{Instant, sleep, sleep_until};
 use twofold_apinode_common::{
-    auth::lock,
+    lock,
     memory::{AwaitedRequest, Connection, Purpose},
 };
 use twofold_redis::{

@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-use twofold_apinode_common::auth::{access::Way, lock};
+use twofold_apinode_common::{auth::access::Way, lock};
 use twofold_redis::spec::{self, Spec};
 use twofold_sql_accounts::account::Account;
 

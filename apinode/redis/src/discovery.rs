@@ -10,7 +10,7 @@ use std::{
 };
 
 use tokio::time::sleep;
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_redis::{
     fault::{Fault, Result},
     layout::INTERNAL,

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_proto::figure::{Figure, FigureKind};
 use twofold_redis::{
     resp::Reply,

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_redis::{
     fault::{Fault, check_size},
     layout::KEY_BYTES_MAX,

@@ -12,7 +12,7 @@ use std::{
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::codegen::http::{self, Method, Response, StatusCode};
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_apinode_mysql as sql;
 use twofold_client_driver::handle::Handle;
 use twofold_cluster_client::request::{Answer, Inspected, Request};

@@ -13,7 +13,7 @@ use twofold_proto::{
     prefetch,
     wire::Reader,
 };
-use twofold_storage::{fragment::row_tag, store::Place};
+use twofold_storage::{fragment::row_tag, place::Place};
 
 use super::{
     Worker,

@@ -13,7 +13,7 @@ use twofold_proto::{
     operation::{LockMode, OperationKind, OperationRef, metadata_lock::Binding},
     wire::{Malformed, Reader},
 };
-use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
+use twofold_storage::{fragment::row_tag, lock::LockKey, place::Place};
 
 use super::{
     Worker, admission::UNREAD_BYTES_MIN, ahead::RUN, dispatch::parse_locking, upkeep::Tables,

@@ -217,8 +217,8 @@ pub fn entry_text(schema: &Schema, index: &Index, entry: &[u8]) -> String {
     format!("({})", texts.join(", "))
 }
 
-/// The values in an [`entry_text`], without the quotes of strings. A data node reports a duplicate only in that form.
-pub fn entry_values(text: &str) -> Vec<String> {
+/// The values in an [`entry_text`], without the quotes of strings.
+fn entry_values(text: &str) -> Vec<String> {
     let list = text.strip_prefix('(').and_then(|list| list.strip_suffix(')')).unwrap_or(text);
     let (mut values, mut value) = (Vec::new(), String::new());
     let (mut characters, mut is_quoted) = (list.chars().peekable(), false);
@@ -244,6 +244,36 @@ pub fn duplicate(schema: &Schema, index: &Index, entry: &[u8]) -> Error {
     let text =
         format!("table `{}`, unique index `{}`: another row has {values} already", schema.name, index.name);
     Error::new(ErrorCode::DuplicateEntry, text)
+}
+
+/// The details of a [`duplicate`]. The messages of data nodes have only a code and a text, so that text is their encoding.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Duplicate<'e> {
+    /// The table's name in the catalog.
+    pub table: &'e str,
+    /// The name of the unique index.
+    pub index: &'e str,
+    /// An excerpt of each value, as the entry has it.
+    pub values: Vec<String>,
+}
+
+impl<'e> Duplicate<'e> {
+    /// Decodes an error; `None` unless [`duplicate`] has made it.
+    pub fn of(error: &'e Error) -> Option<Duplicate<'e>> {
+        let text = error.text.strip_prefix("table `").filter(|_| error.code == ErrorCode::DuplicateEntry)?;
+        let (table, rest) = text.split_once("`, unique index `")?;
+        let (index, rest) = rest.split_once("`: another row has ")?;
+        Some(Duplicate { table, index, values: entry_values(rest.strip_suffix(" already")?) })
+    }
+
+    /// The details of a conflict with this entry.
+    pub fn new(schema: &'e Schema, index: &'e Index, entry: &[u8]) -> Duplicate<'e> {
+        Duplicate {
+            table: &schema.name,
+            index: &index.name,
+            values: entry_values(&entry_text(schema, index, entry)),
+        }
+    }
 }
 
 /// An entry that comes or goes with a row, or a copy of the row ([`crate::catalog::copies`]).
@@ -361,6 +391,15 @@ mod tests {
         let texts = [odd, "", &long, "007"].map(|text| ValueRef::from(text).excerpt());
         let values = entry_values(&format!("({}, -1)", texts.join(", ")));
         assert_eq!(values, [odd, "", &format!("{}…", &long[..39]), "007", "-1"]);
+    }
+
+    #[test]
+    fn the_details_of_a_duplicate_survive_its_error() {
+        let schema = schema(IndexState::Public);
+        let (index, entry) = (&schema.indexes[0], [1, 2, 3]);
+        let error = duplicate(&schema, index, &entry);
+        assert_eq!(Duplicate::of(&error), Some(Duplicate::new(&schema, index, &entry)));
+        assert_eq!(Duplicate::of(&Error { code: ErrorCode::Internal, ..error }), None);
     }
 
     fn schema(state: IndexState) -> Schema {

@@ -54,3 +54,16 @@ pub fn check_size(what: &str, bytes: usize, limit: usize) -> Result<()> {
     }
     Err(Fault::reply(format!("ERR {what} of {bytes} bytes exceeds the limit of {limit} bytes")))
 }
+
+pub(crate) fn arity_error(name: &str) -> Fault {
+    Fault::reply(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+/// How many bytes of a request an error message repeats.
+pub(crate) const MAX_EXCERPT: usize = 128;
+
+/// The start of an argument, for an error message. It ends at a NUL, as in Redis.
+pub(crate) fn excerpt(word: &[u8], limit: usize) -> String {
+    let length = word.iter().take(limit).take_while(|&&byte| byte != 0).count();
+    String::from_utf8_lossy(&word[..length]).into_owned()
+}

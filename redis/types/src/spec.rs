@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use table::{COMMANDS, INTERNAL_COMMANDS};
 
 use crate::{
-    fault::{Fault, Result},
+    fault::{Fault, MAX_EXCERPT, Result, arity_error, excerpt},
     number,
     resp::Output,
     stream_read::StreamRead,
@@ -102,10 +102,6 @@ impl Spec {
     fn names(&self, names: &'static [(Flags, &str)]) -> impl Iterator<Item = &'static str> {
         names.iter().filter(|(flags, _)| self.has(*flags)).map(|(_, name)| *name)
     }
-}
-
-pub(crate) fn arity_error(name: &str) -> Fault {
-    Fault::reply(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
 /// The size of the hash table of commands. See [`slot_of`].
@@ -250,15 +246,6 @@ impl<'a> Command<'a> {
         }
         destination
     }
-}
-
-/// How many bytes of a request an error message repeats.
-pub(crate) const MAX_EXCERPT: usize = 128;
-
-/// The start of an argument, for an error message. It ends at a NUL, as in Redis.
-pub(crate) fn excerpt(word: &[u8], limit: usize) -> String {
-    let length = word.iter().take(limit).take_while(|&&byte| byte != 0).count();
-    String::from_utf8_lossy(&word[..length]).into_owned()
 }
 
 #[cold]

@@ -5,7 +5,6 @@ use twofold_proto::{
     catalog::{
         Index, IndexRole,
         schema::{ColumnType, Schema},
-        unique::entry_values,
     },
     operation::{Change, Operation, OperationRef},
     row::{
@@ -16,16 +15,15 @@ use twofold_proto::{
 };
 use twofold_sql_bind::{PRIMARY, table::rows, tree::BoundTable};
 
-/// `entry` is the text of the conflicting entry, as [`twofold_proto::catalog::unique::entry_text`] gives it.
+/// `listed` are the [values of the conflicting entry](twofold_proto::catalog::unique::Duplicate::values).
 pub(super) fn duplicate_entry(
     table: &BoundTable,
     index: &Index,
-    entry: &str,
+    listed: &[String],
     operation: Option<&Operation>,
 ) -> SqlError {
     let schema = &table.schema;
     let mut written = operation.and_then(|operation| written_values(schema, operation)).unwrap_or_default();
-    let listed = entry_values(entry);
     let text = |(at, &column): (usize, &u16)| {
         if let Some(value) = written.get_mut(usize::from(column)).and_then(Option::take) {
             let prefix = index.part(at).prefix;
@@ -42,10 +40,8 @@ pub(super) fn duplicate_entry(
         })
     };
     let name = if index.role == IndexRole::KeyPrefixes { PRIMARY } else { &index.name };
-    match index.columns.iter().enumerate().map(text).collect::<Option<Vec<String>>>() {
-        Some(texts) => SqlError::duplicate_entry(&texts.join("-"), &table.name.table, name),
-        None => SqlError::duplicate_values(entry, &table.name.table, name),
-    }
+    let texts: Option<Vec<String>> = index.columns.iter().enumerate().map(text).collect();
+    SqlError::duplicate_entry(&texts.as_deref().unwrap_or(listed).join("-"), &table.name.table, name)
 }
 
 /// The value that an operation gives each column, where it is known.

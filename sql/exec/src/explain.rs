@@ -15,8 +15,10 @@ use super::{
     Demand, Env, Flow, ResultWriter,
     apply::{answer_kind, demand_of},
     open,
-    pushed_write::{Address, PlainWrite},
-    range_write::{Method, RangeWrite},
+    shortcuts::{
+        pushed_write::{Address, PlainWrite},
+        range_write::{Method, RangeWrite},
+    },
     statement::write_row,
     trace::{Report, Trace},
 };

@@ -39,14 +39,13 @@ use super::{
     constraint::is_violation,
     insert_order::is_duplicate,
     open,
-    pushed_write::RowChanges,
+    shortcuts::{pushed_write::RowChanges, upsert::OnDuplicate},
     spill::Spool,
     statement::run_subqueries,
-    transaction::{duplicate, failed, head, refused, write_failed},
+    transaction::{duplicate, failed, head, put, refused, write_failed},
     trigger::Assignment,
     unique::Placement,
     update::RowUpdate,
-    upsert::{OnDuplicate, put},
     write::{changed, skip_conflict},
 };
 use crate::auto_increment::{StatementIds, exhausted, type_max};

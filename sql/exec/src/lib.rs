@@ -26,19 +26,14 @@ mod insert;
 mod insert_order;
 mod isolation;
 mod join;
-mod key_read;
 mod latest_plan;
 mod local_join;
-mod locked_rows;
 mod lookup;
 mod optimistic;
 mod own_rows;
 mod parent_locks;
 mod pipeline;
-mod point;
-mod pushed_write;
 mod range_locks;
-mod range_write;
 mod read;
 pub mod rebuild;
 mod recursive;
@@ -49,7 +44,7 @@ mod sample;
 mod scan;
 mod search;
 mod seek;
-mod short_range;
+mod shortcuts;
 mod sort;
 mod spill;
 pub mod statement;
@@ -62,7 +57,6 @@ mod trigger;
 mod union;
 mod unique;
 mod update;
-mod upsert;
 mod window;
 mod write;
 mod written;
@@ -79,17 +73,17 @@ use twofold_sql_plan::{
 };
 
 pub use self::backend::LockUse;
-pub use self::key_read::KeyRead;
 pub use self::sample::current as table_statistics;
+pub use self::shortcuts::key_read::KeyRead;
 pub use self::{
     backend::{
         ClusterState, Consistency, Firing, IndexScan, Replies, ResultWriter, Route, Snapshot, TempFile,
         Transaction,
     },
     latest_plan::PLAN_LIFETIME,
-    locked_rows::{Locked, LockedRows, Position, Refused},
     read::KEYS_AT_ONCE,
     rebuild::{DatedSnapshot, Progress, RebuildHost},
+    shortcuts::locked_rows::{Locked, LockedRows, Position, Refused},
     statement::Execution,
     transaction::Entered,
     written::Written,
@@ -179,8 +173,8 @@ struct Env<'e> {
     /// Set if that snapshot may be optimistic.
     attempt: Option<&'e optimistic::Attempt>,
     /// Set while an UPDATE or DELETE lets its scan write the rows that it finds.
-    range_write: Option<Box<range_write::RangeWrite<'e>>>,
-    short_range: short_range::Shortcut<'e>,
+    range_write: Option<Box<shortcuts::range_write::RangeWrite<'e>>>,
+    short_range: shortcuts::short_range::Shortcut<'e>,
     /// Set while a query with one scan may take shortcuts.
     known_index: Option<&'e KnownIndex>,
 }

@@ -19,10 +19,11 @@ use twofold_proto::{operation::LockMode, row::collation::Collation};
 use twofold_sql_accounts::name::TableName;
 use twofold_sql_bind::{
     expressions::variable_copies::VariableCopies,
-    tree::Explanation,
-    tree::{BoundTable, Statement},
+    tree::{BoundTable, Explanation, Statement},
 };
-use twofold_sql_plan::{exact_range::KnownIndex, operators::Subquery, optimize::Facts, statement::Query};
+use twofold_sql_plan::{
+    exact_range::KnownIndex, operators::Subquery, optimize::Facts, shape::Shape, statement::Query,
+};
 use twofold_sql_syntax::counter::Counter;
 use twofold_sql_wire::result::{DefinitionCache, Done, ResultColumn};
 
@@ -31,14 +32,12 @@ use super::{
     backend::Backend,
     explain, insert,
     isolation::needs_transaction,
-    key_read::KeyRead,
     latest_plan::{LatestPlan, deciding_parameters, remote_tables},
     open,
     optimistic::{Attempt, Backoff, Withheld},
-    point::PointRead,
     rows::first_rows,
     sample,
-    short_range::Shortcut,
+    shortcuts::{key_read::KeyRead, point::PointRead, short_range::Shortcut},
     trace::Trace,
     write,
 };
@@ -413,13 +412,14 @@ async fn send_rows<'e>(
 ) -> Flow {
     let takes_shortcuts = env.backend.takes_shortcuts() && !env.backend.runs_programs();
     if takes_shortcuts
+        && query.shape == Shape::Scan
         && limit != Some(0)
         && let Some(read) = PointRead::of(&query.root, env)
     {
         return read.run(env, client).await;
     }
     env.known_index = Some(known_index).filter(|_| takes_shortcuts && query.is_single_scan);
-    if takes_shortcuts && limit.is_none() {
+    if takes_shortcuts && query.shape != Shape::General && limit.is_none() {
         env.short_range = Shortcut::Possible(&query.root);
     }
     // An error that opening finds is reported without a result.

@@ -7,7 +7,7 @@ use twofold_expr::{
     value::Datum,
 };
 use twofold_proto::{
-    catalog::schema::Schema,
+    catalog::{schema::Schema, unique::Duplicate},
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
@@ -18,6 +18,7 @@ use twofold_proto::{
         range_lock::Release,
         result::{Refusal, ResultCode, ResultRef},
     },
+    row::value::Value,
     wire::Reader,
 };
 use twofold_sql_bind::{table::rows, tree::BoundTable};
@@ -459,12 +460,11 @@ pub(super) fn failed(table: &BoundTable, operations: &[Operation], failure: Fail
     match (failure.error.code, operation) {
         (ErrorCode::DuplicateKey, Some(operation)) => duplicate(table, operation),
         (ErrorCode::DuplicateEntry, _)
-            if let Some([name, index, values]) =
-                twofold_expr::error::duplicate_parts(&failure.error.text)
+            if let Some(Duplicate { table: name, index, values }) = Duplicate::of(&failure.error)
                 && name == table.schema.name
                 && let Some(index) = table.schema.index_named(index) =>
         {
-            let error = duplicate_entry(table, &table.schema.indexes[index], values, operation);
+            let error = duplicate_entry(table, &table.schema.indexes[index], &values, operation);
             SqlError { failure: Some(failure.into()), ..error }
         }
         (ErrorCode::BadValue, Some(operation)) if operation.kind != OperationKind::Read => {
@@ -472,4 +472,12 @@ pub(super) fn failed(table: &BoundTable, operations: &[Operation], failure: Fail
         }
         _ => failure.into(),
     }
+}
+
+/// The insert or write of a whole row.
+pub(super) fn put(table: &BoundTable, kind: OperationKind, values: &[Value]) -> Result<Operation, SqlError> {
+    let (key, body) = rows::encode(table, values)?;
+    let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;
+    operation.row = Some(body);
+    Ok(operation)
 }

@@ -13,7 +13,7 @@ use twofold_proto::{
         Index,
         schema::Schema,
         stored_program::TriggerEvent,
-        unique::{LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, entry_text, named_row},
+        unique::{Duplicate, LOOKUPS_AT_ONCE, ROW_COLUMN, encode_entry_key, entries_table, named_row},
     },
     error::{Error, ErrorCode},
     failure::Failure,
@@ -539,7 +539,12 @@ impl Env<'_> {
                 let error = match other {
                     Some((_, place, entry)) if there.is_none() => {
                         let index = &table.schema.indexes[*place];
-                        duplicate_entry(table, index, &entry_text(&table.schema, index, entry), Some(&put))
+                        duplicate_entry(
+                            table,
+                            index,
+                            &Duplicate::new(&table.schema, index, entry).values,
+                            Some(&put),
+                        )
                     }
                     _ => duplicate(table, &put),
                 };

@@ -30,9 +30,11 @@ use super::{
     Demand, Env, Execution, Flow, Halt,
     constraint::is_violation,
     finished, open,
-    pushed_write::{Address, DirectWrite, PlainWrite, write_of},
-    range_write::{Ending, Method, RangeWrite},
     rows::row_count,
+    shortcuts::{
+        pushed_write::{Address, DirectWrite, PlainWrite, write_of},
+        range_write::{Ending, Method, RangeWrite},
+    },
     spill::{Spool, replay},
     transaction::refused,
     trigger::Assignment,

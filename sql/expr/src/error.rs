@@ -3,6 +3,7 @@
 use std::fmt;
 
 use twofold_proto::{
+    catalog::{constraint::split_name, unique::Duplicate},
     error::{Error, ErrorCode},
     failure::Failure,
 };
@@ -871,11 +872,6 @@ impl SqlError {
         SqlError::new(codes::DUPLICATE_KEY, format!("Duplicate entry '{values}' for key '{table}.{key}'"))
     }
 
-    /// Likewise, of a unique index; `values` as [`twofold_proto::catalog::unique::entry_text`] has them.
-    pub fn duplicate_values(values: &str, table: &str, key: &str) -> SqlError {
-        SqlError::duplicate_entry(&twofold_proto::catalog::unique::entry_values(values).join("-"), table, key)
-    }
-
     /// This version does not do that.
     pub fn not_supported(what: impl fmt::Display) -> SqlError {
         SqlError::new(codes::NOT_SUPPORTED, format!("This version of Twofold doesn't yet support '{what}'"))
@@ -997,7 +993,8 @@ impl From<Failure> for SqlError {
             }
         };
         let told = match error.code {
-            DuplicateEntry => in_own_words(&error.text),
+            DuplicateEntry => Duplicate::of(error)
+                .map(|it| SqlError::duplicate_entry(&it.values.join("-"), split_name(it.table).1, it.index)),
             _ if code == codes::DEADLOCK => Some(SqlError::rolled_back(error)),
             _ if code == codes::LOCK_WAIT_TIMEOUT => Some(SqlError::new(
                 code,
@@ -1033,19 +1030,6 @@ fn violation_text(error: &Error) -> Option<String> {
         ErrorCode::CascadeTooDeep => format!("Foreign {}.", text.strip_prefix("foreign ")?),
         _ => return None,
     })
-}
-
-/// The table, the index and the values in a data node's message about a duplicate in a unique index.
-pub fn duplicate_parts(text: &str) -> Option<[&str; 3]> {
-    let (table, rest) = text.strip_prefix("table `")?.split_once("`, unique index `")?;
-    let (index, rest) = rest.split_once("`: another row has ")?;
-    Some([table, index, rest.strip_suffix(" already")?])
-}
-
-/// That message in MySQL's words.
-fn in_own_words(text: &str) -> Option<SqlError> {
-    let [table, index, values] = duplicate_parts(text)?;
-    Some(SqlError::duplicate_values(values, table.split_once('.').map_or(table, |(_, table)| table), index))
 }
 
 #[cfg(test)]

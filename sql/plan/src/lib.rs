@@ -35,6 +35,7 @@ mod redis;
 mod resolve;
 pub mod search;
 pub mod sequence;
+pub mod shape;
 mod simplify;
 mod sort_ahead;
 mod span;

@@ -35,6 +35,7 @@ use super::{
     stored_calls::Hoisting,
     zones::stored,
 };
+use crate::shape::Shape;
 
 /// The depth of a plan. Planning and execution recurse once for each level.
 const DEPTH_MAX: usize = 2560;
@@ -59,6 +60,8 @@ pub struct Query {
     pub targets: Vec<Target>,
     /// Whether the root reads just one table, once. Its rows can then be changed while it runs.
     pub is_single_scan: bool,
+    /// The shape of the root. Set by [`Query::optimized`].
+    pub shape: Shape,
     /// What it reads and locks.
     pub footprint: Footprint,
     /// See `Deletion::immediate`.
@@ -211,6 +214,7 @@ impl Query {
             slots,
             targets,
             is_single_scan,
+            shape: Shape::General,
             footprint: Footprint::default(),
             immediate_targets,
             sequence_keys,
@@ -317,7 +321,7 @@ impl Query {
             }
         }
         finish(&mut optimizer, &mut self.root, &self.columns, None)?;
-        self.slots = optimizer.slots;
+        (self.slots, self.shape) = (optimizer.slots, Shape::of(&self.root));
         let (mut scans, mut repeats, mut discards) = (0, false, false);
         self.root.each_node(&mut |plan| match &plan.node {
             Node::Scan(_) => scans += 1,

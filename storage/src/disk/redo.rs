@@ -14,7 +14,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 
-use crate::store::Place;
+use crate::place::Place;
 
 /// A place in the log: segment and offset, in order.
 #[derive(

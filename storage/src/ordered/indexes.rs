@@ -13,7 +13,7 @@ use super::{Keys, OrderedIndex};
 use crate::{
     arena::{Arena, NewRow, RowId},
     inverted::{InvertedIndex, Position},
-    store::Place,
+    place::Place,
     table_map::TableMap,
     versions::AsOf,
 };

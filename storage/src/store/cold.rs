@@ -15,7 +15,8 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::{Place, Store};
+use super::Store;
+use crate::place::Place;
 use crate::{
     arena::{Arena, ColdUsage, NewRow, RowId, StoredRow, footprint},
     cold::{ADDRESS_BYTES, Address, pack, parse_stub},

@@ -8,7 +8,8 @@ use twofold_proto::{
     message::Image,
 };
 
-use super::{Place, Store};
+use super::Store;
+use crate::place::Place;
 use crate::{
     arena::{Arena, StoredRow},
     disk::redo::{put_rows, put_stubs, put_vacated},

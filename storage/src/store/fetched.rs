@@ -10,7 +10,8 @@ use std::{
 
 use twofold_proto::ids::{PartitionId, TableId, Version};
 
-use super::{Place, RowHandle, Store};
+use super::{RowHandle, Store};
+use crate::place::Place;
 use crate::{
     arena::{Residence, StoredRow},
     cold::Address,

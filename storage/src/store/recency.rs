@@ -10,8 +10,9 @@ use twofold_proto::{
     prefetch,
 };
 
-use super::{OfTable, Place, Store};
+use super::{OfTable, Store};
 use crate::arena::{Arena, GENERATIONS, RowId, StoredRow};
+use crate::place::Place;
 
 /// Generations in which a full cache is replaced. Unused rows are evicted long before their count wraps.
 const GENERATIONS_PER_FILL: u64 = 12;

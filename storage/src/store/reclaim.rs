@@ -6,8 +6,9 @@ use twofold_proto::{
     prefetch,
 };
 
-use super::{CopyCursor, FREED_TOGETHER, OfTable, Place, Store};
+use super::{CopyCursor, FREED_TOGETHER, OfTable, Store};
 use crate::arena::RowId;
+use crate::place::Place;
 
 /// Examining this many hash entries takes about as long as relocating one row.
 const ENTRIES_PER_ROW: usize = 32;

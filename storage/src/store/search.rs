@@ -11,9 +11,10 @@ use twofold_proto::{
 };
 
 use super::{
-    Place, Stop, Store, Visitor,
+    Stop, Store, Visitor,
     walk::{Candidate, KEY_WORK, Score, Source, compare_places},
 };
+use crate::place::Place;
 use crate::{
     inverted::{Counted, Matches, Position},
     ordered::BuildProgress,

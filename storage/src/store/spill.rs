@@ -8,7 +8,8 @@ use twofold_proto::{
     prefetch,
 };
 
-use super::{Place, RowHandle, Store};
+use super::{RowHandle, Store};
+use crate::place::Place;
 use crate::{
     arena::{Residence, RowId, footprint},
     cold::Address,

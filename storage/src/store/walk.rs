@@ -14,7 +14,8 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use super::{Place, Store};
+use super::Store;
+use crate::place::Place;
 use crate::{
     arena::{RowId, StoredRow},
     fragment::row_tag,

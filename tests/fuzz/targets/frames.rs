@@ -9,7 +9,7 @@ use twofold_fuzz::{
     requests,
 };
 use twofold_proto::{
-    catalog::unique::{EntryChange, entry_text, entry_values, named_row},
+    catalog::unique::{Duplicate, EntryChange, named_row},
     failure::TransactionToken,
     ids::{TransactionId, Version},
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages},
@@ -162,7 +162,7 @@ fn row(bytes: &[u8]) -> Result<(), Malformed> {
     let (key, body) = (reader.block()?, reader.rest());
     for schema in &SCHEMAS[1..3] {
         _ = (decode_key(schema, key), key_text(schema, key), distribution_hash(schema, key));
-        _ = entry_values(&entry_text(schema, &schema.indexes[0], key));
+        _ = Duplicate::new(schema, &schema.indexes[0], key);
         _ = RowRef::new(schema, 1, key, body).and_then(|row| row.values());
         let Ok(row) = check_row(schema, 1, key, body) else { continue };
         assert_eq!(encode_row(schema, &row.values().unwrap()).unwrap(), (key.to_vec(), body.to_vec()));

@@ -23,7 +23,8 @@ use twofold_sql_accounts::{
 use twofold_sql_runner::{Guard, Watch, accounts::user::User};
 use twofold_sql_wire::password::StoredPassword;
 
-use super::{Authenticator, lock, users::read_users};
+use super::{Authenticator, users::read_users};
+use crate::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a statement that takes access away waits for other API nodes to poll.

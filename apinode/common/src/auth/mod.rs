@@ -7,13 +7,9 @@ pub mod logins;
 pub mod tokens;
 pub mod users;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use twofold_runtime::Origin;
-use twofold_sql_accounts::account::LOCALHOST;
 use twofold_sql_wire::password::StoredPassword;
 
 use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
@@ -71,18 +67,7 @@ impl HasAuthenticator for Authenticator {
     }
 }
 
-/// The host of a client, as users have it.
-pub fn host(peer: SocketAddr) -> String {
-    let address = peer.ip().to_canonical();
-    if address.is_loopback() { LOCALHOST.to_owned() } else { address.to_string() }
-}
-
 /// Whether a client may log in to an account that has no password.
 pub fn is_local_owner(peer: SocketAddr, origin: Origin) -> bool {
     peer.ip().to_canonical().is_loopback() && origin == Origin::Owner
-}
-
-/// Locks a mutex, although a panic may have poisoned it.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -32,9 +32,10 @@ use twofold_sql_wire::password::StoredPassword;
 use super::{
     Authenticator,
     access::{Login, Principal, Way},
-    host, is_local_owner,
+    is_local_owner,
     logins::{AccountWatch, Disconnect},
 };
+use crate::host;
 
 /// The deadline for reading accounts to check them for changes.
 const READ_TIME: Duration = Duration::from_secs(1);

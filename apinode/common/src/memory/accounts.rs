@@ -20,7 +20,7 @@ use futures_util::task::AtomicWaker;
 use twofold_cluster_client::request::ResultDemand;
 use twofold_sql_accounts::account::Account as UserName;
 
-use crate::auth::lock;
+use crate::lock;
 
 /// A connection lags in a [tick](Node::tick) if it transfers less than this fraction of the bytes that it holds.
 const PROGRESS_DIVISOR: usize = 128;

@@ -7,7 +7,7 @@ use twofold_proto::ids::NodeId;
 use twofold_sql_accounts::{account::Identity, privilege::Privilege};
 
 use super::{Account, Budget, Connection, NODE, Pool, Purpose, User};
-use crate::auth::host;
+use crate::host;
 
 /// The rows that `reader` may see. As in the process list, those of the node and of other users need PROCESS.
 pub fn rows(node: NodeId, reader: &Identity) -> Vec<Vec<Datum>> {

@@ -7,8 +7,8 @@ use std::{
 };
 
 use twofold_apinode_common::{
-    auth::lock,
     durations::{self, Slow},
+    lock,
 };
 use twofold_expr::error::{SqlError, codes};
 use twofold_proto::{

@@ -13,7 +13,10 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode_common::auth::{limits::Share, lock, users::read_users};
+use twofold_apinode_common::{
+    auth::{limits::Share, users::read_users},
+    lock,
+};
 use twofold_client_driver::handle::Handle;
 use twofold_expr::{error::SqlError, expression::function, value::Datum};
 use twofold_proto::{

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, atomic::Ordering},
 };
 
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_redis::{
     fault::{Fault, Result, check_size},
     glob,

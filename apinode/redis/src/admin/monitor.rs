@@ -9,7 +9,7 @@ use std::{
     time::SystemTime,
 };
 
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_redis::{
     resp::Output,
     spec::{ADMIN, Class, Command},

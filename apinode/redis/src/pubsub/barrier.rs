@@ -20,7 +20,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 
 /// A stalled subscription must not stop the host's other work. The first one also creates tables.
 const WAIT_MAX: Duration = Duration::from_secs(3);

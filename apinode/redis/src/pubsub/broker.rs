@@ -12,7 +12,7 @@ use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep, sleep_until},
 };
-use twofold_apinode_common::auth::lock;
+use twofold_apinode_common::lock;
 use twofold_redis::{
     fault::Fault,
     layout::INTERNAL,

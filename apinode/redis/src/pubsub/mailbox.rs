@@ -6,7 +6,8 @@ use std::{
 };
 
 use twofold_apinode_common::{
-    auth::{limits::Share, lock},
+    auth::limits::Share,
+    lock,
     memory::{Purpose, Reservation, own_account},
 };
 use twofold_redis::resp::Output;

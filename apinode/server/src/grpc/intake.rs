@@ -15,7 +15,8 @@ use prost::{Name, bytes::Bytes};
 use tokio_stream::Stream;
 use tonic::{Code, Request, Status, Streaming, body::Body, codegen::http};
 use twofold_apinode_common::{
-    auth::{access::Principal, lock},
+    auth::access::Principal,
+    lock,
     memory::{self, Account, AwaitedRequest, Purpose, Refusal, Reservation, SMALL_REQUEST},
 };
 use twofold_grpc::codec::{self, REQUEST_BYTES_MAX};

@@ -32,11 +32,9 @@ use tonic::{
     service::{Routes, RoutesBuilder},
 };
 use twofold_apinode_common::{
-    auth::{
-        access::{Access, Permitted, Principal, permit, require},
-        lock,
-    },
+    auth::access::{Access, Permitted, Principal, permit, require},
     durations::{self, Slow},
+    lock,
     memory::SMALL_REQUEST,
 };
 use twofold_apinode_mysql::{self as sql};

@@ -16,10 +16,10 @@ use tonic::Status;
 use twofold_apinode_common::{
     auth::{
         access::{Permitted, Principal},
-        lock,
         logins::AccountWatch,
     },
     durations::{self, Slow},
+    lock,
 };
 use twofold_apinode_mysql::{
     self as sql,

@@ -21,8 +21,8 @@ use twofold_apinode_common::{
     auth::{
         access::{Access, Principal},
         limits::Seat,
-        lock,
     },
+    lock,
     memory::{Purpose, Refusal, Reservation},
 };
 use twofold_grpc::v1 as pb;

@@ -7,11 +7,7 @@ use twofold_proto::{
     wire::Reader,
 };
 use twofold_redis::operation::is_command;
-use twofold_storage::{
-    arena::StoredRow,
-    fragment::row_tag,
-    store::{Lookup, Place},
-};
+use twofold_storage::{arena::StoredRow, fragment::row_tag, place::Place, store::Lookup};
 
 use super::{Cold, fetch::Waiter};
 use crate::worker::{

@@ -10,7 +10,7 @@ use twofold_proto::{
     view::MemberState,
     wire::{Malformed, Writer},
 };
-use twofold_storage::{lock::LockKey, store::Place};
+use twofold_storage::{lock::LockKey, place::Place};
 
 use super::{Cold, fetch::State};
 use crate::{disk::row_file_name, worker::context::Context};

@@ -8,7 +8,7 @@ use twofold_proto::{
     message::{Coordinator, DecideReq, Outcome, Participant, PrepareReq, WriteSetHeader},
     operation::reply,
 };
-use twofold_storage::{lock::LockKey, store::Place};
+use twofold_storage::{lock::LockKey, place::Place};
 
 use super::{
     ParticipantState,

@@ -26,7 +26,7 @@ use twofold_redis::operation::is_command;
 use twofold_storage::{
     fragment::row_tag,
     lock::{LockKey, Mode},
-    store::Place,
+    place::Place,
 };
 
 use super::{

@@ -20,8 +20,8 @@ use twofold_proto::{
 };
 use twofold_storage::{
     lock::{LockId, LockKey},
+    place::Place,
     range_lock::{RangeId, Rows},
-    store::Place,
 };
 
 use super::{

@@ -18,7 +18,7 @@ use twofold_storage::{
     evaluate::{append_columns, append_whole_row},
     fragment::row_tag,
     lock::LockKey,
-    store::Place,
+    place::Place,
 };
 
 use super::observers::Observer;

@@ -2,7 +2,7 @@
 
 use twofold_proto::ids::TableId;
 use twofold_redis::value::head::{KeyHead, KeyType};
-use twofold_storage::store::Place;
+use twofold_storage::place::Place;
 
 use super::Redis;
 use crate::worker::context::Context;

@@ -28,7 +28,8 @@ use twofold_redis::{
 use twofold_storage::{
     fragment::row_tag,
     lock::{LockId, LockKey, LockTable},
-    store::{Place, Store},
+    place::Place,
+    store::Store,
 };
 
 use super::{Redis, no_database};

@@ -25,7 +25,7 @@ use twofold_redis::{
     operation::{Program, Task, intended_database},
     resp::Output,
 };
-use twofold_storage::{lock::LockKey, store::Place};
+use twofold_storage::{lock::LockKey, place::Place};
 
 pub(super) use self::{cache::ValuePages, evaluate::carried_events};
 use self::{expiry::Timers, sweep::Sweeper, watch::Watches};

@@ -16,7 +16,7 @@ use twofold_storage::{
     arena::StoredRow,
     fragment::row_tag,
     lock::{LockKey, Mode},
-    store::Place,
+    place::Place,
 };
 
 use super::{Database, Redis, watch::is_being_written};

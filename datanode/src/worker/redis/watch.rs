@@ -13,7 +13,7 @@ use twofold_redis::{
     operation::{Outcome, Program},
     value::KeyType,
 };
-use twofold_storage::{arena::StoredRow, lock::LockKey, store::Place};
+use twofold_storage::{arena::StoredRow, lock::LockKey, place::Place};
 
 use super::{Redis, evaluate::time_of, no_database};
 use crate::worker::{

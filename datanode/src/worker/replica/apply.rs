@@ -12,7 +12,7 @@ use twofold_proto::{
     message::{Image, Outcome, WriteSetHeader},
     wire::Reader,
 };
-use twofold_storage::store::Place;
+use twofold_storage::place::Place;
 
 use super::write_sets::{WriteSet, WriteSets};
 use crate::worker::{

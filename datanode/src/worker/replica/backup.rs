@@ -6,7 +6,7 @@ use twofold_proto::{
     message::{DecideOrd, Image, Kind, Outcome, Participant, PrepareConf, WriteSetHeader},
     wire::{Malformed, Reader},
 };
-use twofold_storage::store::Place;
+use twofold_storage::place::Place;
 
 use super::{replication::CONFIRMS, write_sets::WriteSets};
 use crate::worker::{

@@ -10,7 +10,7 @@ use twofold_proto::{
     prefetch,
     wire::{Malformed, Reader, Writer},
 };
-use twofold_storage::store::Place;
+use twofold_storage::place::Place;
 
 use super::{
     apply::{Applying, Unapplied},

@@ -16,7 +16,8 @@ use twofold_proto::{
 use twofold_storage::{
     arena::StoredRow,
     lock::LockKey,
-    store::{Candidate, Expired, Place},
+    place::Place,
+    store::{Candidate, Expired},
 };
 
 use crate::worker::{

@@ -25,7 +25,7 @@ use twofold_proto::{
     wire::{Reader, Writer},
 };
 use twofold_redis::operation::is_command;
-use twofold_storage::{lock::LockKey, store::Place};
+use twofold_storage::{lock::LockKey, place::Place};
 
 use super::{former_key::former_key, memory::may_grow, plan::WritePlan};
 use crate::worker::{

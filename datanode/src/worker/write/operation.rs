@@ -34,8 +34,9 @@ use twofold_redis::operation::is_command;
 use twofold_storage::{
     fragment::row_tag,
     lock::{LockId, LockKey, Mode},
+    place::Place,
     range_lock::RangeId,
-    store::{Place, TAG_ROWS_MAX},
+    store::TAG_ROWS_MAX,
 };
 
 use super::{

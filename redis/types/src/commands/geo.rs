@@ -2,11 +2,10 @@
 
 use super::{Listing, is, sorted_set};
 use crate::{
-    fault::{Fault, Result},
+    fault::{Fault, MAX_EXCERPT, Result, excerpt},
     geohash::{LATITUDE_MAX, LONGITUDE_MAX, Point, Shape},
     number,
     resp::Output,
-    spec::{MAX_EXCERPT, excerpt},
     value::{SortedSet, Value},
 };
 

@@ -2,10 +2,9 @@
 
 use super::{count_changed, float_sum, integer_sum, long_double};
 use crate::{
-    fault::{Fault, Result},
+    fault::{Fault, Result, arity_error},
     number,
     resp::Output,
-    spec::arity_error,
     value::Value,
 };
 

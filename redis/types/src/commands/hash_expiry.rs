@@ -6,11 +6,10 @@ use super::{
 };
 use crate::{
     event::Event,
-    fault::{Fault, Result},
+    fault::{Fault, MAX_EXCERPT, Result, excerpt},
     number,
     rdb::Piece,
     resp::Output,
-    spec::{MAX_EXCERPT, excerpt},
     value::{Dictionary, Value, field_expiry::TIME_MAX},
 };
 

@@ -4,10 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::is;
 use crate::{
-    fault::{Fault, Result},
+    fault::{Fault, MAX_EXCERPT, Result, excerpt},
     number,
     resp::Output,
-    spec::{MAX_EXCERPT, excerpt},
     value::Value,
 };
 

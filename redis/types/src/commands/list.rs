@@ -4,10 +4,9 @@ use std::ops::Range;
 
 use super::{element_range, from_start, is, pop_count, window};
 use crate::{
-    fault::{Fault, Result},
+    fault::{Fault, Result, arity_error},
     number,
     resp::Output,
-    spec::arity_error,
     value::{List, Value},
 };
 

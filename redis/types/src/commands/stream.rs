@@ -5,10 +5,9 @@ use std::ops::{Range, RangeInclusive};
 use super::{count_changed, is, window};
 use crate::{
     event::Event,
-    fault::{Fault, Result},
+    fault::{Fault, Result, arity_error},
     number,
     resp::Output,
-    spec::arity_error,
     value::{
         Value,
         stream::{Id, State, Stream, parse_fields},

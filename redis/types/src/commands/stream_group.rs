@@ -7,10 +7,9 @@ use super::{
 };
 use crate::{
     event::Event,
-    fault::{Fault, Result},
+    fault::{Fault, MAX_EXCERPT, Result, excerpt},
     number,
     resp::Output,
-    spec::{MAX_EXCERPT, excerpt},
     value::{
         Value,
         groups::{Group, Pending, check_name},

@@ -10,7 +10,7 @@ use super::{
     payload::{write_length, write_string},
     skip,
 };
-use crate::spec::MAX_EXCERPT;
+use crate::fault::MAX_EXCERPT;
 
 /// Lower codes are the types of values.
 const OPCODE_MIN: u8 = 224;

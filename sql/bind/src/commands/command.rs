@@ -5,7 +5,9 @@ use twofold_proto::row::collation::Collation;
 use twofold_sql_syntax::ast::{self, Completion, Isolation};
 
 use crate::{
-    Binder, TableLock, expressions::names::Names, queries::delivery::variable_value, refuse,
+    Binder, TableLock,
+    expressions::{names::Names, variable::variable_value},
+    refuse,
     session::variables::CHARACTER_SET,
 };
 

@@ -175,7 +175,7 @@ impl Binder<'_> {
             &from,
             match is_default {
                 true => "default value expression",
-                false if table.columns[column].is_hidden => super::expression_index::INDEX_CLAUSE,
+                false if table.columns[column].is_hidden => crate::expressions::search::INDEX_CLAUSE,
                 false => "generated column function",
             },
         );

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     Binder,
-    expressions::{names::Names, null_safe::with_plain_equalities},
+    expressions::{names::Names, null_safe::with_plain_equalities, search::INDEX_CLAUSE},
     queries::select::check_width,
     rewrite::{
         conditions::{contains, map_operands},
@@ -41,9 +41,6 @@ use crate::{
 
 /// The name of an unnamed index that starts with an expression.
 pub(super) const DEFAULT_NAME: &str = "functional_index";
-
-/// The clause in which the expression of an index is bound.
-pub(crate) const INDEX_CLAUSE: &str = "functional index";
 
 /// The canonical text of an expression that is declared as a key part.
 pub(super) fn declared_text(index: &str, expr: &ast::Expr) -> Result<String, SqlError> {

@@ -8,24 +8,20 @@ use twofold_expr::{
     collation::Derivation,
     declared::NumberFormat,
     error::SqlError,
-    expression::{Binary, Conversion, Function, function::Strings, tree::Expr, typing},
+    expression::{Binary, Conversion, Function, function::Strings, store::POSITION_ZERO, tree::Expr, typing},
     sql_mode::SqlMode,
     temporal,
     types::SqlType,
     value::Datum,
 };
-use twofold_proto::row::collation::Collation;
+use twofold_proto::{catalog::DeclaredType, row::collation::Collation};
 
 use super::{
     float_scale::{computed_format, is_float, with_decimals},
     local::{stored_member, variable_slot},
     names::Names,
 };
-use crate::{
-    Binder, constant,
-    tree::BoundTable,
-    writes::assign::{copied_column, takes_bytes},
-};
+use crate::{Binder, constant, tree::BoundTable};
 
 /// Converts `value`, which holds the given column, to its position in the ENUM's list, or to the bits of a SET's members.
 pub(crate) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) -> Option<Expr> {
@@ -311,5 +307,40 @@ impl Binder<'_> {
             _ => expr,
         };
         if is_parsed { crate::rewrite::json_text::input(value) } else { value }
+    }
+}
+
+/// Whether a column of type `to` stores a string of type `from` as its bytes.
+pub(crate) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
+    to.is_binary() || matches!(to, SqlType::Bit(_)) && !matches!(from, SqlType::Enum(_))
+}
+
+/// Lets the empty value of an ENUM, which stands for an invalid one, be copied to another ENUM even in a strict mode.
+fn with_empty_member(expr: Expr) -> Expr {
+    let (empty, zero) = (constant(&"".into()), constant(&POSITION_ZERO.into()));
+    Expr::Case(Some(Box::new(expr.clone())), vec![(empty, zero)], Some(Box::new(expr)))
+}
+
+/// MySQL's rules for a column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
+pub(crate) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
+    if matches!(to, SqlType::Enum(_)) {
+        let lacks_empty_member = |of: &DeclaredType| matches!(of, DeclaredType::Enum(members) if !members.iter().any(String::is_empty));
+        if match origin {
+            Some((table, column)) => lacks_empty_member(&table.schema.column(column).declared_type),
+            None => variable_slot(&expr).and(expr.declaration()).is_some_and(lacks_empty_member),
+        } {
+            return with_empty_member(expr);
+        }
+    }
+    let format = match origin {
+        Some((table, column)) => table.columns[column].format,
+        None if variable_slot(&expr).is_some() => expr.declared_format().unwrap_or_default(),
+        None => return expr,
+    };
+    match expr.bound_type() {
+        from if !from.is_number() || !to.is_string() || to == SqlType::Json => expr,
+        _ if to.is_long() => Names::formatted_as(expr, format).into_string(),
+        SqlType::Bit(_) | SqlType::Year => Expr::Cast(Box::new(expr), SqlType::UNSIGNED),
+        _ => expr,
     }
 }

@@ -120,7 +120,7 @@ impl Binder<'_> {
         match target {
             VariableName::User(name) => Ok(Setting::User(
                 name.clone(),
-                crate::queries::delivery::variable_value(value),
+                crate::expressions::variable::variable_value(value),
                 self.collation(derivation),
             )),
             VariableName::Local(name) => {

@@ -20,7 +20,6 @@ use twofold_sql_syntax::ast::{Expr as Ast, MatchMode, SetOperation};
 use super::{call::wrong_count, json, names::Names};
 use crate::{
     Answer, Binder, constant,
-    definitions::expression_index::INDEX_CLAUSE,
     rewrite::conditions::contains,
     tree::{BoundTable, From, Group, Item, Made, Output, Part, Rows, Select, Source, What},
 };
@@ -247,3 +246,6 @@ pub(crate) fn by_relevance(filter: &Expr, sources: &[Source]) -> Vec<crate::tree
     });
     [crate::tree::Order { expr: score.clone(), descending: true }].into_iter().chain(key).collect()
 }
+
+/// The clause in which the expression of an index is bound.
+pub(crate) const INDEX_CLAUSE: &str = "functional index";

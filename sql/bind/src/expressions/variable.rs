@@ -11,7 +11,7 @@ use twofold_proto::row::collation::Collation;
 use twofold_sql_syntax::{VariableName, ast::Expr as Ast};
 
 use super::names::Names;
-use crate::{Binder, constant, queries::delivery::variable_value};
+use crate::{Binder, constant};
 
 /// The type of a variable that holds text, or nothing yet.
 const TEXT: SqlType = SqlType::Varchar(16_383);
@@ -101,4 +101,9 @@ impl Binder<'_> {
             vec![constant(&Datum::Text(name)), value, constant(&Datum::UInt(position as u64))],
         ))
     }
+}
+
+/// A value as a user variable holds it: a date or time becomes a string.
+pub(crate) fn variable_value(value: Expr) -> Expr {
+    if value.bound_type().is_date_or_time() { value.into_string() } else { value }
 }

@@ -215,11 +215,6 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
     values
 }
 
-/// A value as a user variable holds it: a date or time becomes a string.
-pub(crate) fn variable_value(value: Expr) -> Expr {
-    if value.bound_type().is_date_or_time() { value.into_string() } else { value }
-}
-
 fn misplaced_found_rows() -> SqlError {
     SqlError::new(codes::MISPLACED_OPTION, "Incorrect usage/placement of 'SQL_CALC_FOUND_ROWS'")
 }

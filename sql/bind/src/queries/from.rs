@@ -28,7 +28,6 @@ use crate::{
     refuse,
     system::table::SystemTable,
     tree::{BoundTable, Evaluation},
-    writes::partition_rows::selection_of,
 };
 
 /// Sources of a FROM.
@@ -722,4 +721,9 @@ fn common_columns(
     // In the order of the table on the left.
     common.sort_by_key(|((column, _), _)| left.star.iter().position(|other| other == column));
     Ok(common)
+}
+
+/// The names in the PARTITION clause of a table reference.
+pub(crate) fn selection_of(factor: &ast::Table) -> &[String] {
+    if let ast::Table::Named(table) = factor { &table.partitions } else { &[] }
 }

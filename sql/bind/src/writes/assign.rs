@@ -2,19 +2,18 @@
 
 use twofold_expr::{
     collation::Derivation,
-    expression::{Function, store::POSITION_ZERO, tree::Expr},
+    expression::{Function, tree::Expr},
     types::SqlType,
 };
-use twofold_proto::{catalog::DeclaredType, row::collation::Repertoire};
+use twofold_proto::row::collation::Repertoire;
 use twofold_sql_syntax::ast::SetOperation;
 
 use crate::{
-    Binder, constant,
+    Binder,
     expressions::{
-        coerce::enum_position,
+        coerce::{copied_column, enum_position, takes_bytes},
         comparison::{Construct, Counterpart},
         float_scale::{rounded_to, scale_of_parts, with_decimals},
-        local::variable_slot,
         names::Names,
         subquery::Frame,
     },
@@ -24,41 +23,6 @@ use crate::{
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
     *expr = conversion(std::mem::replace(expr, Expr::NULL));
-}
-
-/// Whether a column of type `to` stores a string of type `from` as its bytes.
-pub(crate) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
-    to.is_binary() || matches!(to, SqlType::Bit(_)) && !matches!(from, SqlType::Enum(_))
-}
-
-/// Lets the empty value of an ENUM, which stands for an invalid one, be copied to another ENUM even in a strict mode.
-fn with_empty_member(expr: Expr) -> Expr {
-    let (empty, zero) = (constant(&"".into()), constant(&POSITION_ZERO.into()));
-    Expr::Case(Some(Box::new(expr.clone())), vec![(empty, zero)], Some(Box::new(expr)))
-}
-
-/// MySQL's rules for a column or variable that is copied to a string column. `origin` is the column that `expr` holds, if any.
-pub(crate) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
-    if matches!(to, SqlType::Enum(_)) {
-        let lacks_empty_member = |of: &DeclaredType| matches!(of, DeclaredType::Enum(members) if !members.iter().any(String::is_empty));
-        if match origin {
-            Some((table, column)) => lacks_empty_member(&table.schema.column(column).declared_type),
-            None => variable_slot(&expr).and(expr.declaration()).is_some_and(lacks_empty_member),
-        } {
-            return with_empty_member(expr);
-        }
-    }
-    let format = match origin {
-        Some((table, column)) => table.columns[column].format,
-        None if variable_slot(&expr).is_some() => expr.declared_format().unwrap_or_default(),
-        None => return expr,
-    };
-    match expr.bound_type() {
-        from if !from.is_number() || !to.is_string() || to == SqlType::Json => expr,
-        _ if to.is_long() => Names::formatted_as(expr, format).into_string(),
-        SqlType::Bit(_) | SqlType::Year => Expr::Cast(Box::new(expr), SqlType::UNSIGNED),
-        _ => expr,
-    }
 }
 
 impl Select {

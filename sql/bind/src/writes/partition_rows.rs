@@ -24,11 +24,6 @@ use crate::{
 /// The longest condition that the catalog keeps for data nodes.
 const COVERAGE_BYTES_MAX: usize = 256 << 10;
 
-/// The names in the PARTITION clause of a table reference.
-pub(crate) fn selection_of(factor: &ast::Table) -> &[String] {
-    if let ast::Table::Named(table) = factor { &table.partitions } else { &[] }
-}
-
 /// The same for the table with this alias, wherever it is in a join.
 pub(super) fn selection_in<'t>(tables: &'t ast::Tables, wanted: &str) -> Option<&'t [String]> {
     let mut factors = [&tables.first].into_iter().chain(tables.joins.iter().map(|join| &join.table));

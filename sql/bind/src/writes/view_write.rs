@@ -22,10 +22,10 @@ use twofold_sql_syntax::ast;
 
 use super::{
     modify::not_updatable,
-    partition_rows::selection_of,
     view_merge::Merged,
     write::{refuse_generated, refuse_reading},
 };
+use crate::queries::from::selection_of;
 use crate::{
     Binder,
     access::row_expressions,

@@ -13,7 +13,8 @@ use twofold_sql_accounts::{
 };
 use twofold_sql_syntax::{ast, rows::PlainRows};
 
-use super::{modify::not_updatable, partition_rows::selection_of, upsert::name_new_row};
+use super::{modify::not_updatable, upsert::name_new_row};
+use crate::queries::from::selection_of;
 use crate::{
     Binder,
     access::row_expressions,

@@ -1,5 +1,5 @@
 //! The compiled form of a SELECT of stored columns by an integer primary key. Its request is encoded once, and its executions need
-//! neither operators nor an [`Env`](super::Env).
+//! neither operators nor an [`Env`](crate::Env).
 
 use twofold_cluster_client::{
     request::{Operations, Results},
@@ -13,13 +13,15 @@ use twofold_proto::{
 };
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 use twofold_sql_plan::{
-    operators::{Bounds, Node},
+    operators::Bounds,
     point::{integer_key, integer_operands},
+    shape::PlainScan,
     statement::Query,
 };
 use twofold_sql_wire::result::{DefinitionCache, ResultColumn};
 
-use super::{Client, Flow, ResultWriter, rows::window_of, stored_row::Sent};
+use super::point::admits_first_row;
+use crate::{Client, Flow, ResultWriter, stored_row::Sent};
 
 /// A query that reads one row without a lock, and sends some of its values as they are.
 #[derive(Debug)]
@@ -39,22 +41,13 @@ pub struct KeyRead {
 
 impl KeyRead {
     /// The read that a plan amounts to, if it does.
-    pub(super) fn of(query: &Query, result: &[ResultColumn]) -> Option<KeyRead> {
-        let (mut plan, mut projection, mut bounds) = (&query.root, None, None);
-        let scan = loop {
-            plan = match &plan.node {
-                Node::Project { input, exprs } if projection.replace(exprs).is_none() => input,
-                Node::Limit { input, bounds: own } if bounds.replace(own.clone()).is_none() => input,
-                Node::Scan(scan) => break scan,
-                _ => return None,
-            };
-        };
+    pub(crate) fn of(query: &Query, result: &[ResultColumn]) -> Option<KeyRead> {
+        let PlainScan { scan, projection, bounds } =
+            PlainScan::of(&query.root).filter(PlainScan::is_unconditional)?;
         let is_plain = query.footprint.is_single_read
             && query.subqueries.is_empty()
             && scan.lock == LockMode::None
             && !scan.returns_key()
-            && scan.preconditions.is_empty()
-            && scan.hints.ignored.is_empty()
             // A transaction reads its coordinator's copy.
             && scan.table.schema.copies.is_none();
         let operands = integer_operands(&scan.table, scan.filter.as_ref().filter(|_| is_plain)?)?;
@@ -69,7 +62,7 @@ impl KeyRead {
         Some(KeyRead {
             table: scan.table.clone(),
             operands,
-            bounds,
+            bounds: bounds.cloned(),
             body: program(&columns, &FilterBuilder::new(), None),
             output: shown.iter().map(|shown| columns.partition_point(|column| column < shown)).collect(),
             columns,
@@ -86,11 +79,7 @@ impl KeyRead {
     /// The request for the present values; `None` if they need the general path.
     #[inline]
     pub fn request(&self, binding: Option<Binding>, context: &Context<'_>) -> Option<Operations> {
-        if self
-            .bounds
-            .as_ref()
-            .is_some_and(|bounds| !matches!(window_of(bounds, context), Ok((0, Some(1..)))))
-        {
+        if !admits_first_row(self.bounds.as_ref(), context) {
             return None;
         }
         let (schema, key) = (self.schema(), &integer_key(&self.table, &self.operands, context)?);

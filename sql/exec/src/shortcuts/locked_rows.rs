@@ -22,7 +22,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{Written, transaction::scatter};
+use crate::{Written, transaction::scatter};
 
 /// A transaction makes copies and defers updates only until those and its other writes have this size.
 const BYTES_MAX: usize = 256 << 10;
@@ -188,13 +188,13 @@ impl LockedRows {
     }
 
     /// Whether so many rows of a table should be copied when they are locked.
-    pub(super) fn wants(&self, table: &Schema, rows: usize) -> bool {
+    pub(crate) fn wants(&self, table: &Schema, rows: usize) -> bool {
         rows <= ROWS_AT_ONCE && self.bytes < BYTES_MAX && is_plain(table)
     }
 
     /// Copies the row in the result of a read that has locked it, and asked for all of it and for its expiry. Returns the result
     /// of `read`, which asks for less.
-    pub(super) fn keep(&mut self, table: &Schema, read: &Operation, result: &[u8]) -> Result<Vec<u8>, Error> {
+    pub(crate) fn keep(&mut self, table: &Schema, read: &Operation, result: &[u8]) -> Result<Vec<u8>, Error> {
         let parsed = ResultRef::parse(&mut Reader::new(result, "row"))?;
         let Some(ReturnedRow::Whole { schema_version, body }) = parsed.before else {
             return Ok(result.to_vec());
@@ -220,7 +220,7 @@ impl LockedRows {
     }
 
     /// Whether there are copies of all rows of these operations.
-    pub(super) fn has_rows(&self, table: &Schema, operations: &[Operation]) -> bool {
+    pub(crate) fn has_rows(&self, table: &Schema, operations: &[Operation]) -> bool {
         (1..=ROWS_AT_ONCE).contains(&operations.len())
             && operations.iter().all(|operation| self.row(table, operation).is_some())
     }
@@ -228,7 +228,7 @@ impl LockedRows {
 
 impl Locked<'_> {
     /// Runs operations on the copies. Does nothing unless all of them succeed.
-    pub(super) fn run(self, table: &Schema, operations: &[Operation]) -> Option<Results> {
+    pub(crate) fn run(self, table: &Schema, operations: &[Operation]) -> Option<Results> {
         let Locked { rows: locked, written, request } = self;
         let (mut results, mut result) = (Results::new(0), Vec::new());
         let mut changes: Vec<(Operation, Vec<u8>)> = Vec::new();

@@ -2,15 +2,19 @@
 
 use std::borrow::Cow;
 
-use twofold_expr::{batch::Batch, expression::tree::Expr};
+use twofold_expr::{
+    batch::Batch,
+    expression::{Context, tree::Expr},
+};
 use twofold_proto::operation::LockMode;
 use twofold_sql_bind::rewrite::conditions::column;
 use twofold_sql_plan::{
-    operators::{ColumnId, Node, Plan, Scan},
+    operators::{Bounds, ColumnId, Plan, Scan},
     point::Point,
+    shape::PlainScan,
 };
 
-use super::{
+use crate::{
     Client, Env, Flow,
     isolation::Extent,
     read::decode,
@@ -20,7 +24,7 @@ use super::{
 };
 
 /// A plan that only reads one row and computes values from it.
-pub(super) struct PointRead<'e> {
+pub(crate) struct PointRead<'e> {
     scan: &'e Scan,
     point: Point,
     projection: Option<&'e [(ColumnId, Expr)]>,
@@ -28,23 +32,15 @@ pub(super) struct PointRead<'e> {
 
 impl<'e> PointRead<'e> {
     /// The read that a plan amounts to with the present values, if it does.
-    pub fn of(mut plan: &'e Plan, env: &Env<'_>) -> Option<PointRead<'e>> {
-        let mut projection = None;
-        loop {
-            plan = match &plan.node {
-                Node::Project { input, exprs } if projection.replace(&exprs[..]).is_none() => input,
-                Node::Limit { input, bounds }
-                    if matches!(window_of(bounds, &env.context), Ok((0, Some(1..)))) =>
-                {
-                    input
-                }
-                Node::Scan(scan) if scan.preconditions.is_empty() && scan.hints.ignored.is_empty() => {
-                    let point = Point::of(&scan.table, scan.filter.as_ref(), &env.context)?;
-                    return Some(PointRead { scan, point, projection });
-                }
-                _ => return None,
-            };
-        }
+    pub fn of(plan: &'e Plan, env: &Env<'_>) -> Option<PointRead<'e>> {
+        let PlainScan { scan, projection, bounds } =
+            PlainScan::of(plan).filter(PlainScan::is_unconditional)?;
+        admits_first_row(bounds, &env.context).then_some(())?;
+        Some(PointRead {
+            scan,
+            point: Point::of(&scan.table, scan.filter.as_ref(), &env.context)?,
+            projection,
+        })
     }
 
     /// Reads the row with the locks and the snapshot that an opened scan would use, and writes the result.
@@ -84,4 +80,10 @@ impl<'e> PointRead<'e> {
         evaluate_into(exprs.iter().map(|(_, expr)| expr), batch.row(0), &env.context, &mut values)?;
         write_row(writer, columns, &values).await
     }
+}
+
+/// Whether a LIMIT, if there is one, lets the first row pass.
+#[inline]
+pub(super) fn admits_first_row(bounds: Option<&Bounds>, context: &Context<'_>) -> bool {
+    bounds.is_none_or(|bounds| matches!(window_of(bounds, context), Ok((0, Some(1..)))))
 }

@@ -36,7 +36,7 @@ use twofold_sql_plan::{
     point::Point,
 };
 
-use super::{Env, KEYS_AT_ONCE, scan::for_workers};
+use crate::{Env, KEYS_AT_ONCE, scan::for_workers};
 
 type Assignments = [(usize, Option<Expr>)];
 
@@ -49,7 +49,7 @@ enum NewValue {
 }
 
 /// What a write does to an existing row.
-pub(super) struct RowChanges(Vec<(u16, NewValue)>);
+pub(crate) struct RowChanges(Vec<(u16, NewValue)>);
 
 impl RowChanges {
     /// `None` if the row must be read first. `new` is the row of an upsert, and `now` the statement's time.
@@ -128,7 +128,7 @@ impl RowChanges {
 }
 
 /// The update with these changes, or else the delete, of a row.
-pub(super) fn write_of(
+pub(crate) fn write_of(
     table: &BoundTable,
     key: Vec<u8>,
     changes: Option<&RowChanges>,
@@ -179,7 +179,7 @@ fn reads_local_time(expr: &Expr, env: &Env<'_>) -> bool {
 
 /// An UPDATE or DELETE of one table, whose rows can be changed in any order and without a look at them.
 #[derive(Clone, Copy)]
-pub(super) struct PlainWrite<'s> {
+pub(crate) struct PlainWrite<'s> {
     pub table: &'s BoundTable,
     filter: Option<&'s Expr>,
     /// `None` for a DELETE.
@@ -187,7 +187,7 @@ pub(super) struct PlainWrite<'s> {
 }
 
 /// The rows of a [`DirectWrite`].
-pub(super) enum Address {
+pub(crate) enum Address {
     Key(Vec<u8>),
     Keys(Vec<Vec<u8>>),
     /// A value of the unique index at this position.
@@ -195,7 +195,7 @@ pub(super) enum Address {
 }
 
 /// A statement that one request can run.
-pub(super) struct DirectWrite {
+pub(crate) struct DirectWrite {
     pub address: Address,
     pub conditions: FilterBuilder,
     /// `None` for a DELETE.

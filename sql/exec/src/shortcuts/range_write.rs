@@ -26,15 +26,16 @@ use twofold_sql_plan::{
     access_path::{Choice, choose},
     estimate::without_effects,
     filter::with_long_lists,
-    operators::{Node, Plan, Scan},
+    operators::{Plan, Scan},
     sequence::references_itself,
+    shape::PlainScan,
 };
 
-use super::{
+use crate::{
     Env, Halt, LockUse, Route,
-    pushed_write::{PlainWrite, RowChanges, write_of},
     range_locks::{RANGES_MAX, RangeLocks},
     read::{Path, Reader},
+    shortcuts::pushed_write::{PlainWrite, RowChanges, write_of},
     transaction::{LARGE_REQUEST_ROWS, REQUEST_BYTES, failed, head},
 };
 
@@ -46,7 +47,7 @@ type PlacedRange = (EntryRange, Option<PartitionId>);
 
 /// How a statement's rows are written. Each method falls back on a later one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Method {
+pub(crate) enum Method {
     /// The workers write all rows at once.
     OneRequest,
     /// They take as many requests as they need. Only for a statement that has its own transaction, because no keys are returned.
@@ -57,14 +58,14 @@ pub(super) enum Method {
 
 /// Why the scan of a statement that has its own transaction has stopped with [`Halt::Enough`].
 #[derive(Clone, Copy)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     Committed,
     /// The statement must be rolled back and run again, by this method or else by locking and reading its rows.
     Repeat(Option<Method>),
 }
 
 /// The progress of a statement whose scan may write.
-pub(super) struct RangeWrite<'e> {
+pub(crate) struct RangeWrite<'e> {
     write: PlainWrite<'e>,
     method: Method,
     /// `None` for a DELETE.
@@ -85,12 +86,8 @@ impl<'e> RangeWrite<'e> {
         (now, is_streamed): (i64, bool),
         env: &Env<'_>,
     ) -> Option<Box<RangeWrite<'e>>> {
-        let input = match &plan.node {
-            Node::Project { input, .. } => input,
-            _ => plan,
-        };
         let mut values = write.assignments.into_iter().flatten().flat_map(|(_, value)| value);
-        if !matches!(input.node, Node::Scan(_))
+        if PlainScan::of(plan).is_none_or(|plain| plain.bounds.is_some())
             || values.any(Expr::is_volatile)
             || write.table.schema.parts().is_some()
             || env.backend.runs_programs()
@@ -121,7 +118,7 @@ impl<'e> RangeWrite<'e> {
 
 impl<'e> Env<'e> {
     /// Has the workers write the rows of a scan. Returns false if the scan must find them.
-    pub(super) async fn write_at_workers(
+    pub(crate) async fn write_at_workers(
         &mut self,
         reader: &Reader<'e>,
         (index, ranges): (IndexId, &[PlacedRange]),
@@ -266,7 +263,7 @@ impl<'e> Env<'e> {
 
     /// Writes the first of these rows, and returns their number, or 0 if the scan must lock them. `is_whole` tells that the statement
     /// has no other rows.
-    pub(super) async fn write_free_rows(
+    pub(crate) async fn write_free_rows(
         &mut self,
         rows: &[(&[u8], Version)],
         is_whole: bool,
@@ -281,7 +278,7 @@ impl<'e> Env<'e> {
     }
 
     /// Writes the rows with these keys, if all of them are free and satisfy the conditions. Returns whether it has.
-    pub(super) async fn write_keys(
+    pub(crate) async fn write_keys(
         &mut self,
         keys: &[Vec<u8>],
         conditions: &FilterBuilder,

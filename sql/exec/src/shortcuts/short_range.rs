@@ -22,7 +22,7 @@ use twofold_proto::{
 use twofold_sql_bind::{rewrite::conditions::column, tree::BoundTable};
 use twofold_sql_plan::operators::{Node, Plan};
 
-use super::{
+use crate::{
     Client, Env, Flow,
     backend::Backend,
     read::Reader,
@@ -34,7 +34,7 @@ use super::{
 
 /// Whether a query's result comes from one reply.
 #[derive(Default)]
-pub(super) enum Shortcut<'e> {
+pub(crate) enum Shortcut<'e> {
     #[default]
     None,
     /// The rows of this plan go to the client as they are.
@@ -43,7 +43,7 @@ pub(super) enum Shortcut<'e> {
 }
 
 /// A reply, and the work that the operators above its scan would do.
-pub(super) struct ShortRange<'e> {
+pub(crate) struct ShortRange<'e> {
     table: &'e BoundTable,
     /// The columns that the reply has.
     columns: Vec<u16>,
@@ -72,7 +72,7 @@ struct Key {
 
 impl<'e> Env<'e> {
     /// Takes the first reply of a scan whose rows all pass its filter, if the query can be finished from it.
-    pub(super) fn take_short_range(
+    pub(crate) fn take_short_range(
         &mut self,
         reader: &Reader<'e>,
         columns: &[u16],

@@ -22,18 +22,18 @@ use twofold_proto::{
 use twofold_sql_bind::{rewrite::conditions::contains, table::rows, tree::BoundTable};
 use twofold_sql_plan::tally::{Effect, RowId};
 
-use super::{
+use crate::{
     Env,
     parent_locks::earlier_relations,
-    pushed_write::{RowChanges, write_of},
-    transaction::head,
+    shortcuts::pushed_write::{RowChanges, write_of},
+    transaction::{head, put},
     unique::entry_read,
 };
 
 type Assignment = (usize, Option<Expr>);
 
 /// An ON DUPLICATE KEY UPDATE that a primary can evaluate.
-pub(super) struct OnDuplicate {
+pub(crate) struct OnDuplicate {
     changes: RowChanges,
     /// Whether it has `id = LAST_INSERT_ID(id)`.
     reports_id: bool,
@@ -72,7 +72,7 @@ impl OnDuplicate {
 
 impl Env<'_> {
     /// Inserts a row with this id, or changes its duplicate. Returns the id of the affected row.
-    pub(super) async fn upsert_at_once(
+    pub(crate) async fn upsert_at_once(
         &mut self,
         table: &BoundTable,
         (values, id, key_is_generated): (&[Value], RowId, bool),
@@ -140,12 +140,4 @@ impl Env<'_> {
         }
         Ok(Some(reads))
     }
-}
-
-/// The insert or write of a whole row.
-pub(super) fn put(table: &BoundTable, kind: OperationKind, values: &[Value]) -> Result<Operation, SqlError> {
-    let (key, body) = rows::encode(table, values)?;
-    let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;
-    operation.row = Some(body);
-    Ok(operation)
 }

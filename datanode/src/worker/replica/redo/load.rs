@@ -11,7 +11,7 @@ use twofold_proto::{
 };
 use twofold_storage::{
     disk::redo::{Images, Item, Record, items},
-    store::Place,
+    place::Place,
 };
 
 use super::Redo;
