@@ -1,6 +1,6 @@
 //! Reading `twofold.toml`: one file for the whole cluster, complete with defaults, every fault with its line.
 
-mod roster;
+pub(crate) mod roster;
 mod sql_profile;
 
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};

@@ -7,9 +7,9 @@ use twofold_proto::{
     ids::NodeId,
 };
 
-pub(crate) use self::change::promote;
 pub use self::change::{Location, NodeChange, Revision};
-use crate::config::{self, NODE_ID_MAX};
+pub(crate) use self::change::{promote, vacate};
+use crate::config::{self, NODE_ID_MAX, roster::next_name};
 
 /// Starts the next revision of the node lists. Names stop depending on positions from here on.
 fn revise(config: &ClusterConfig) -> ClusterConfig {
@@ -18,12 +18,6 @@ fn revise(config: &ClusterConfig) -> ClusterConfig {
     next.roster.revision += 1;
     next.version += 1;
     next
-}
-
-/// The name for another node of this kind. Names of removed nodes are skipped, because directories may still have them.
-pub(crate) fn next_name(config: &ClusterConfig, kind: NodeKind) -> String {
-    let numbers = config.roster.names.values().filter_map(|name| kind.number_in(name));
-    format!("{}{}", kind.prefix(), u64::from(numbers.max().unwrap_or(0)) + 1)
 }
 
 /// Checks that a new node can have `id`, and names it.

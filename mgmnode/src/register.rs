@@ -37,6 +37,7 @@ use crate::{
     events::{self, Entry, Event, EventLog},
     log::Stored,
     membership::Membership,
+    nodes::vacate,
 };
 
 /// Bytes of the catalog as it travels: the whole of it has to fit a message, and a snapshot.
@@ -543,7 +544,7 @@ impl Register {
         *present =
             ClusterConfig { version: next.version.max(present.version + 1), ..present.with_nodes_of(next) };
         for (node, _) in next.certificates.presented.iter().filter(|(_, (at, _))| at.port == 0) {
-            certificates::vacate(&mut present.certificates, *node);
+            vacate(&mut present.certificates, *node);
         }
         true
     }

@@ -90,7 +90,13 @@ macro_rules! counters {
             /// How many there are.
             pub const COUNT: usize = [$(stringify!($name)),*].len();
 
-            /// All of them, in the order in which they are defined.
+            /// Their values, in the order in which they are defined.
+            #[inline]
+            pub fn values(&self) -> [u64; Counters::COUNT] {
+                [$(self.$name),*]
+            }
+
+            /// All of them, in that order.
             pub fn figures(&self) -> [$crate::figure::Figure; Counters::COUNT] {
                 [$($crate::figure::Figure {
                     group: $group,

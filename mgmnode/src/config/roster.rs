@@ -7,7 +7,6 @@ use twofold_proto::{
 };
 
 use super::{NODE_ID_MAX, Reader, Section, is_host, read, shown};
-use crate::nodes::next_name;
 
 /// Checks the node lists by the rules for files, so that a changed configuration can always be written as one.
 pub(crate) fn check_nodes(config: &ClusterConfig) -> Result<(), String> {
@@ -96,4 +95,10 @@ impl<'a> Reader<'a> {
             }
         }
     }
+}
+
+/// The name for another node of this kind. Names of removed nodes are skipped, because directories may still have them.
+pub(crate) fn next_name(config: &ClusterConfig, kind: NodeKind) -> String {
+    let numbers = config.roster.names.values().filter_map(|name| kind.number_in(name));
+    format!("{}{}", kind.prefix(), u64::from(numbers.max().unwrap_or(0)) + 1)
 }

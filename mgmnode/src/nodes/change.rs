@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
-    config::{Address, ApiNodeConfig, ClusterConfig, ManagementNodeConfig, NodeKind},
+    config::{Address, ApiNodeConfig, Certificates, ClusterConfig, ManagementNodeConfig, NodeKind},
     ids::NodeId,
 };
 
 use super::{enroll, revise};
 use crate::{
     config::{self, MANAGEMENT_NODES_MAX, NODE_ID_MAX, canonical_host},
-    register::certificates,
     status::name,
 };
 
@@ -102,7 +101,7 @@ impl NodeChange {
             NodeChange::Replace(id, location) => {
                 let kind = kind_of(config, *id)?;
                 let address = place(&mut next, *id, location, Vec::new())?;
-                if next == revise(config) && !certificates::vacate(&mut next.certificates, *id) {
+                if next == revise(config) && !vacate(&mut next.certificates, *id) {
                     return Err(format!("{} is already at {address}", name(config, *id)));
                 }
                 (*id, kind, format!("was moved to {address}"))
@@ -242,4 +241,9 @@ fn place(
         }
     }
     Ok(Address { host: location.host.clone(), port: *node.ports[0].1 })
+}
+
+/// Makes a node's next certificate count as that of a new host, even at the same address. Returns false if the node has had none.
+pub(crate) fn vacate(certificates: &mut Certificates, node: NodeId) -> bool {
+    certificates.presented.get_mut(&node).map(|(address, _)| address.port = 0).is_some()
 }

@@ -14,11 +14,6 @@ fn address_of(config: &ClusterConfig, node: NodeId) -> Option<Address> {
         .find_map(|((id, ..), (.., address))| (id == node).then_some(address))
 }
 
-/// Makes a node's next certificate count as that of a new host, even at the same address. Returns false if the node has had none.
-pub(crate) fn vacate(certificates: &mut Certificates, node: NodeId) -> bool {
-    certificates.presented.get_mut(&node).map(|(address, _)| address.port = 0).is_some()
-}
-
 /// The record after a node has presented `id` at `address`, or `None` if that changes nothing.
 ///
 /// A new certificate at the same address is a renewal, and retires nothing.

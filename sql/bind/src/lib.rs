@@ -65,7 +65,6 @@ pub use self::definitions::{portable_partitions, table_text};
 pub(crate) use self::expressions::local::variable_column;
 pub use self::expressions::local::variable_slot;
 pub use self::queries::delivery::needs_statement;
-pub use self::writes::{row_checks::purge_in_progress, row_defaults::RowDefaults, writer_zones::WriterZones};
 pub use self::{
     commands::{
         command::Transaction,
@@ -90,6 +89,10 @@ pub use self::{
     },
     writes::write::value_count,
 };
+pub use self::{
+    table::row_checks::purge_in_progress,
+    writes::{row_defaults::RowDefaults, writer_zones::WriterZones},
+};
 use crate::{session::Session, system::table::SystemTable};
 
 /// Resolves the names of one statement.
@@ -109,9 +112,7 @@ pub struct Binder<'a> {
     copied: Cell<usize>,
     calls_user_locks: Cell<bool>,
     /// The number of calls of RAND and other volatile functions so far.
-    volatile_calls: Cell<usize>,
-    /// The same without stored functions.
-    built_in_volatile_calls: Cell<usize>,
+    volatile_calls: Cell<queries::evaluation::Calls>,
     /// The types of the values that `:=` assigns, by variable.
     variable_types: RefCell<BTreeMap<String, (SqlType, Collation)>>,
     variable_copies: expressions::variable_copies::Counter,
@@ -126,7 +127,7 @@ pub struct Binder<'a> {
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
-    row_checks: RefCell<BTreeMap<twofold_proto::ids::TableId, writes::row_checks::RowChecks>>,
+    row_checks: RefCell<BTreeMap<twofold_proto::ids::TableId, table::row_checks::RowChecks>>,
     /// The tables and views of which the user may read only some columns.
     restricted: RefCell<Vec<TableName>>,
 }
@@ -149,8 +150,7 @@ impl<'a> Binder<'a> {
             copied: Cell::new(0),
             restricted: RefCell::default(),
             calls_user_locks: Cell::new(false),
-            volatile_calls: Cell::new(0),
-            built_in_volatile_calls: Cell::new(0),
+            volatile_calls: Cell::default(),
             variable_types: RefCell::default(),
             variable_copies: expressions::variable_copies::Counter::default(),
             expansion: queries::expansion::Expansion::default(),

@@ -8,12 +8,12 @@ use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
     error::{SqlError, codes},
-    expression::{Context, tree::Expr},
+    expression::{Context, Function, tree::Expr},
     program::{
         Reply,
         tree::{Output, Program},
     },
-    search::{MATCH, TextQuery},
+    search::TextQuery,
     types::SqlType,
     value::Datum,
 };
@@ -99,8 +99,9 @@ impl Lookup {
                     matches!(&arguments[0], Expr::Constant(own, _) if own == encoded)
                         && columns.eq(indexed.iter().copied().map(Some))
                 };
-                let ranks =
-                    first_key(program, true).and_then(|key| key.arguments_of(MATCH)).is_some_and(is_own);
+                let ranks = first_key(program, true)
+                    .and_then(|key| key.arguments_of(Function::Match))
+                    .is_some_and(is_own);
                 let is_exact = match &program.output {
                     Output::Top { values, .. }
                         if ranks && program.joins.is_empty() && program.key_filters.is_empty() =>
@@ -134,7 +135,7 @@ impl Lookup {
 
 /// Whether all calls of MATCH in an expression have such arguments.
 fn has_only(expr: &Expr, is_own: &dyn Fn(&[Expr]) -> bool) -> bool {
-    let mut holds = expr.arguments_of(MATCH).is_none_or(is_own);
+    let mut holds = expr.arguments_of(Function::Match).is_none_or(is_own);
     expr.each_child(&mut |child| holds &= has_only(child, is_own));
     holds
 }

@@ -12,12 +12,12 @@ use twofold_proto::row::collation::Collation;
 use twofold_sql_bind::{
     self as bind,
     rewrite::conditions::integer,
-    tree::{Made, Part, Select, What},
+    tree::{Frequency, Made, Part, Select, What},
 };
 use twofold_sql_syntax::ast::SetOperation;
 
 use super::{
-    lower::{Lowered, Lowering, Purpose, Scope, Volatile, sorted},
+    lower::{Lowered, Lowering, Purpose, Scope, sorted},
     operators::{AggregationRole, Block, Bounds, ColumnId, Node, Plan, Recursive},
     sequence::{aggregate_of, ascending, in_order},
 };
@@ -49,7 +49,7 @@ impl Lowering<'_> {
         scope: &mut Scope<'_>,
         block: &mut Block,
         purpose: Purpose,
-        volatile: Volatile,
+        frequency: Frequency<'_>,
     ) -> Result<Lowered, SqlError> {
         let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
         let collations = types.iter().zip((0..).map(|at| made.derivation(at).collation(self.literals)));
@@ -73,7 +73,7 @@ impl Lowering<'_> {
             What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
                 let outer = self.outer_values(select, scope, block)?;
                 let mut lowered =
-                    self.repeating(!outer.is_empty(), |this| this.query(select, outer, purpose, volatile))?;
+                    self.repeating(!outer.is_empty(), |this| this.query(select, outer, purpose, frequency))?;
                 // MySQL merges such a query into its reader, so a quotient keeps the digits beyond its scale.
                 if !select.is_mergeable() {
                     lowered.output = self.all_converted(lowered.output, &signature);

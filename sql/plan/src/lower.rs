@@ -116,14 +116,6 @@ pub(super) enum Purpose {
     Exists,
 }
 
-/// How often the volatile items of a select list are evaluated.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Volatile {
-    PerRow,
-    /// Wherever the reader uses them, as in a derived table that MySQL merges.
-    PerUse,
-}
-
 /// The meaning of a bound query's columns and given values.
 #[derive(Default)]
 pub(super) struct Scope<'s> {
@@ -271,15 +263,16 @@ impl Lowering<'_> {
         outer: Vec<Expr>,
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
-        self.query(select, outer, purpose, Volatile::PerRow)
+        self.query(select, outer, purpose, Frequency::Any)
     }
 
+    /// Like [`Lowering::select`]. The volatile items of a merged query are evaluated wherever its reader uses them.
     pub fn query(
         &mut self,
         select: &Select,
         outer: Vec<Expr>,
         purpose: Purpose,
-        volatile: Volatile,
+        frequency: Frequency<'_>,
     ) -> Result<Lowered, SqlError> {
         let mut scope = Scope::new(&select.given, outer, select.from.width(), &select.applied);
         let bounds = needed_bounds(select, purpose);
@@ -335,19 +328,19 @@ impl Lowering<'_> {
             order.extend(group_order);
         }
         let has_volatile_order = order.iter().any(|key| key.expr.is_volatile());
-        let is_left_to_reader = volatile == Volatile::PerUse && !has_volatile_order;
+        let is_left_to_reader = matches!(frequency, Frequency::Merged) && !has_volatile_order;
         let reads_merged = scope.columns.iter().any(Expr::is_volatile);
-        let assigns = !is_left_to_reader && (assigns || reads_merged);
-        let is_volatile =
-            assigns || !is_left_to_reader && select.output.iter().any(|output| output.expr.is_volatile());
+        let is_evaluated_here = !is_left_to_reader && (assigns || reads_merged);
+        let is_volatile = is_evaluated_here
+            || !is_left_to_reader && select.output.iter().any(|output| output.expr.is_volatile());
         // Variables are assigned, and stored functions called, in the order of the result.
-        let assigns_in_order = assigns && !has_volatile_order;
+        let assigns_in_order = is_evaluated_here && !has_volatile_order;
         // Subqueries of the select list need to run only for the rows that LIMIT returns.
         if (is_limited && !is_volatile || assigns_in_order) && select.distinct.is_none() {
             block = Block::of(sorted_with_ties(block.into_plan(), order, sequence, bounds), true);
             let mut output = self.select_list(select, &mut scope, &mut block)?;
             let plan = block.into_plan();
-            let plan = if assigns { self.computed_once(plan, &mut output, [])? } else { plan };
+            let plan = if is_evaluated_here { self.computed_once(plan, &mut output, [])? } else { plan };
             return self.ordered(plan, output, purpose);
         }
         let mut output = self.select_list(select, &mut scope, &mut block)?;

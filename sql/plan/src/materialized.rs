@@ -11,7 +11,7 @@ use twofold_sql_bind::{
 };
 
 use super::{
-    lower::{Lowered, Lowering, Purpose, Scope, Volatile},
+    lower::{Lowered, Lowering, Purpose, Scope},
     operators::{Block, Bounds, ColumnId, JoinKind, Node, Plan, Subquery},
     sequence::{ascending, in_order},
 };
@@ -44,8 +44,9 @@ impl Lowering<'_> {
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
         let (references, runs_first) = match frequency {
-            Frequency::Any => return self.made_rows(made, scope, block, purpose, Volatile::PerRow),
-            Frequency::Merged => return self.made_rows(made, scope, block, purpose, Volatile::PerUse),
+            frequency @ (Frequency::Any | Frequency::Merged) => {
+                return self.made_rows(made, scope, block, purpose, frequency);
+            }
             Frequency::Once { references, runs_first } => (references, runs_first),
         };
         let is_shared = |spooled: &&Spooled| {
@@ -61,7 +62,7 @@ impl Lowering<'_> {
             _ => Purpose::Visible,
         };
         let was_repeated = std::mem::take(&mut self.is_repeated);
-        let lowered = self.made_rows(made, scope, block, own_purpose, Volatile::PerRow);
+        let lowered = self.made_rows(made, scope, block, own_purpose, Frequency::Any);
         self.is_repeated = was_repeated;
         let Lowered { plan, mut output, sequence } = lowered?;
         let mut plan = in_order(plan, &sequence);

@@ -1,8 +1,7 @@
 //! Finds the conditions that a search index can serve.
 
 use twofold_expr::{
-    expression::{json::elements::HAS_ELEMENTS, tree::Expr},
-    search::SEARCH,
+    expression::{Function, tree::Expr},
     value::Datum,
 };
 use twofold_proto::{
@@ -47,10 +46,11 @@ pub fn searchable(scan: &Scan) -> impl Iterator<Item = Searchable<'_>> {
         scan.filter.iter().flat_map(Expr::conjuncts).filter_map(move |condition| {
             let arguments = match index.method {
                 Method::Array => condition
-                    .arguments_of(HAS_ELEMENTS)
+                    .arguments_of(Function::HasElements)
                     .filter(|it| are_indexed(&it[..1]) && it[1].is_constant()),
                 Method::Words(_) => required_match(condition).map(|(_, arguments)| arguments).filter(|it| {
-                    are_indexed(&it[1..]) && it[0].arguments_of(SEARCH).and_then(index_of) == Some(index.id)
+                    are_indexed(&it[1..])
+                        && it[0].arguments_of(Function::TextSearch).and_then(index_of) == Some(index.id)
                 }),
                 _ => None,
             };
@@ -67,7 +67,7 @@ pub fn index_of(arguments: &[Expr]) -> Option<IndexId> {
 /// The arguments of each distinct call of [`SEARCH`] in a query that has been resolved.
 pub(super) fn searches(query: &mut Query) -> Vec<Vec<Expr>> {
     fn collect(expr: &Expr, found: &mut Vec<Vec<Expr>>) {
-        match expr.arguments_of(SEARCH) {
+        match expr.arguments_of(Function::TextSearch) {
             Some(arguments) if found.iter().all(|known| known != arguments) => found.push(arguments.to_vec()),
             _ => expr.each_child(&mut |child| collect(child, found)),
         }

@@ -4,8 +4,8 @@
 #![no_main]
 
 use twofold_expr::{
-    expression::{Context, named_function::NamedFunction, tree::Expr},
-    search::{MATCH, Syntax, TextQuery},
+    expression::{Context, Function, tree::Expr},
+    search::{Syntax, TextQuery},
     types::SqlType,
     value::Datum,
 };
@@ -27,12 +27,12 @@ const BOOLEAN: u8 = 1;
 const NGRAM: u8 = 2;
 
 fn call(name: &str, values: &[&Datum]) -> Option<Datum> {
-    evaluate(NamedFunction::find(name).unwrap(), values)
+    evaluate(Function::from_name(name).unwrap(), values)
 }
 
-fn evaluate(function: &'static NamedFunction, values: &[&Datum]) -> Option<Datum> {
+fn evaluate(function: Function, values: &[&Datum]) -> Option<Datum> {
     let arguments = values.iter().map(|&value| Expr::Constant(value.clone(), SqlType::Blob(u32::MAX)));
-    function.call(arguments.collect()).evaluate(&[], &Context::default()).ok()
+    Expr::Call(function, arguments.collect()).evaluate(&[], &Context::default()).ok()
 }
 
 fn run(input: &[u8]) {
@@ -90,7 +90,7 @@ fn check_text(syntax: Syntax, text: &str, row: &str) {
         let runs = indexed.chunk_by(|a, b| a == b).filter(|run| is_meant(&run[0]));
         runs.map(|run| run.len() as u32).max().unwrap_or(0)
     };
-    let score = evaluate(MATCH, &[&query.encode(), &row.into()]).unwrap().to_f64() as f32;
+    let score = evaluate(Function::Match, &[&query.encode(), &row.into()]).unwrap().to_f64() as f32;
     if score != 0.0 {
         assert!(search.terms.iter().any(|term| count(term) > 0));
         assert!(search.terms.iter().all(|term| !term.is_required || count(term) > 0));

@@ -2,7 +2,7 @@
 #![no_main]
 
 use twofold_expr::{
-    expression::{Context, named_function::NamedFunction, tree::Expr},
+    expression::{Context, Function, tree::Expr},
     types::SqlType,
     value::Datum,
 };
@@ -11,12 +11,12 @@ use twofold_fuzz::{SEPARATOR, chunks};
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 
 fn call(name: &str, values: &[&Datum]) -> Option<Datum> {
-    evaluate(NamedFunction::find(name).unwrap(), values)
+    evaluate(Function::from_name(name).unwrap(), values)
 }
 
-fn evaluate(function: &'static NamedFunction, values: &[&Datum]) -> Option<Datum> {
+fn evaluate(function: Function, values: &[&Datum]) -> Option<Datum> {
     let arguments = values.iter().map(|&value| Expr::Constant(value.clone(), SqlType::Blob(u32::MAX)));
-    let result = function.call(arguments.collect()).evaluate(&[], &Context::default());
+    let result = Expr::Call(function, arguments.collect()).evaluate(&[], &Context::default());
     result.ok().filter(|value| !value.is_null())
 }
 
@@ -33,7 +33,7 @@ fn run(input: &[u8]) {
     let shapes: Vec<Datum> = chunks(input).take(2).filter_map(read).collect();
     let (Some(first), Some(last)) = (shapes.first(), shapes.last()) else { return };
     let is_spatial = |name: &str| name.starts_with("st_") || name.starts_with("mbr");
-    for function in NamedFunction::all().filter(|function| is_spatial(function.name())) {
+    for &function in Function::ALL.iter().filter(|function| is_spatial(function.name())) {
         for arguments in [&[first][..], &[first, last]].into_iter().filter(|it| function.takes(it.len())) {
             evaluate(function, arguments);
         }

@@ -126,9 +126,9 @@ impl Server {
     }
 
     fn count(&self, counters: &Counters) {
-        for (figure, total) in counters.figures().iter().zip(&self.counters) {
-            if figure.value > 0 {
-                total.fetch_add(figure.value, Ordering::Relaxed);
+        for (value, total) in counters.values().into_iter().zip(&self.counters) {
+            if value > 0 {
+                total.fetch_add(value, Ordering::Relaxed);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::{rc::Rc, sync::Arc};
 use twofold_expr::{
     collation::Derivation,
     error::SqlError,
-    expression::{Unary, named_function::NamedFunction, tree::Expr},
+    expression::{Function, Unary, tree::Expr},
     types::SqlType,
 };
 use twofold_proto::{
@@ -25,6 +25,7 @@ use crate::{
     Answer, Binder,
     expressions::{comparison::Construct, names::Names},
     program::{self, Program},
+    queries::evaluation::Calls,
     session::Duty,
     tree::{BoundTable, From, Output, Select, Setting, Statement},
 };
@@ -285,10 +286,10 @@ impl<'a> Binder<'a> {
                 || UNSUPPORTED_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)));
         let exists = || self.has_function(&lower);
         if name.database.is_none()
-            && let Some(function) = NamedFunction::find(&lower)
+            && let Some(function) = Function::from_name(&lower).filter(|function| function.is_newer())
             && !exists()
         {
-            return self.named_call(function, arguments, names);
+            return self.call_by_name(function, &lower, arguments, names);
         }
         // Checks, defaults and generated columns are bound without programs.
         if self.programs.is_none() || is_built_in && !exists() {
@@ -309,7 +310,7 @@ impl<'a> Binder<'a> {
         let call = Expr::stored_call(program.stored.key(), self.calling_view(), result.value_type(), values);
         let expr = result.typed(call);
         if !program.stored.deterministic {
-            self.volatile_calls.update(|count| count + 1);
+            self.count_volatile(Calls::OTHER);
         }
         if !is_fixed || names.frame.is_none() || names.clause != "where clause" {
             return Ok(expr);

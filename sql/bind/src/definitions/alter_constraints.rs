@@ -12,11 +12,10 @@ use twofold_sql_syntax::alter::{Clause, ConstraintKind};
 use super::{
     alter_columns::DraftColumns,
     alter_method::keeps_meaning,
-    constraint::{
-        Declaration, Scope, check_of_column, column_declarations, index_needed, published, read_columns,
-    },
+    constraint::{Declaration, Scope, check_of_column, column_declarations, index_needed, read_columns},
     index::cannot_drop,
 };
+use crate::table::published;
 use crate::{Binder, PRIMARY, TableAlteration, expressions::names::same_name};
 
 /// The constraints of the old table that stay.

@@ -4,7 +4,7 @@
 
 use twofold_expr::{
     error::{SqlError, codes},
-    expression::{Binary, Function, named_function::NamedFunction},
+    expression::{Binary, Function},
 };
 use twofold_sql_accounts::name::quoted;
 use twofold_sql_syntax::{
@@ -127,10 +127,10 @@ fn is_predicate(expr: &Ast) -> bool {
         }
         Ast::Call(function) => {
             let name = function.name.to_string().to_lowercase();
-            // Data nodes evaluate no named function, so such a constraint is refused for that reason.
+            // Data nodes evaluate no newer function, so such a constraint is refused for that reason.
             name == "isnull"
-                || Function::from_name(&name).is_some_and(Function::is_predicate)
-                || NamedFunction::find(&name).is_some()
+                || Function::from_name(&name)
+                    .is_some_and(|function| function.is_predicate() || function.is_newer())
         }
         Ast::Literal(Literal::Boolean(_))
         | Ast::Unary(Prefix::Not, _)

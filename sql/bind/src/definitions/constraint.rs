@@ -31,6 +31,7 @@ use crate::{
     refuse,
     rewrite::conditions::fold,
     session::Session,
+    table::published,
     tree::BoundTable,
 };
 
@@ -569,20 +570,6 @@ pub fn check_truncate(table: &Schema) -> Result<(), SqlError> {
         "Cannot truncate a table referenced in a foreign key constraint ({database}.{table}, CONSTRAINT {name})"
     );
     Err(SqlError::new(codes::TRUNCATE_REFERENCED, text))
-}
-
-/// The constraints that users see, each kind by ascending name. Those that are being added are left out, and a CHECK constraint
-/// that is being enabled is not enforced yet.
-pub fn published(constraints: &Constraints) -> Constraints {
-    let mut shown = constraints.clone();
-    shown.foreign_keys.retain(|key| !key.is_pending);
-    shown.checks.retain(|check| check.state != CheckState::Adding);
-    for check in shown.checks.iter_mut().filter(|check| check.state == CheckState::Enabling) {
-        check.state = CheckState::NotEnforced;
-    }
-    shown.foreign_keys.sort_by_cached_key(|key| key.name.to_uppercase());
-    shown.checks.sort_by_cached_key(|check| check.name.to_uppercase());
-    shown
 }
 
 /// Whether [`published`] hides or changes any of these constraints.

@@ -81,7 +81,7 @@ fn disallowed_function(index: &str) -> SqlError {
 /// The type of the column for an expression.
 fn indexed_type(expr: &Expr) -> Result<SqlType, SqlError> {
     let (code, text) = match expr.bound_type() {
-        array if expr.arguments_of(twofold_expr::expression::json::elements::ELEMENTS).is_some() => {
+        array if expr.arguments_of(Function::Elements).is_some() => {
             return Ok(array);
         }
         SqlType::Json => (

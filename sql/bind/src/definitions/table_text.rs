@@ -19,13 +19,13 @@ use twofold_sql_syntax::text::{DURABILITY_COMMENT, GLOBAL_INDEX, TTL_COMMENT};
 
 use super::{
     charset::{BINARY, is_binary_table},
-    constraint::published,
     describe::{
         current_timestamp, default_text, search_kind, shown_comment, shown_expression, storage,
         table_collation,
     },
 };
 use crate::information::ENGINE;
+use crate::table::published;
 
 /// The parts of a table's definition, in the order in which they are printed.
 #[derive(Debug)]

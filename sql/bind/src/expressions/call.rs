@@ -7,10 +7,10 @@ use twofold_expr::{
     error::{SqlError, codes},
     expression::{
         Binary, Conversion, Function, Unary,
-        function::{Argument, Strings, cipher},
-        named_function::NamedFunction,
+        function::{Argument, Strings},
         tree::Expr,
         typing,
+        vector::metric_named,
     },
     temporal,
     types::SqlType,
@@ -26,7 +26,7 @@ use super::{
     collate::strings_of, comparison::Construct, json, names::Names, time_call::timed,
     window::is_window_function,
 };
-use crate::{Binder, constant, syntax_error};
+use crate::{Binder, constant, queries::evaluation::Calls, syntax_error};
 
 impl Binder<'_> {
     pub(crate) fn function(&self, function: &ast::Call, names: &Names<'_>) -> Result<Expr, SqlError> {
@@ -128,11 +128,26 @@ impl Binder<'_> {
             ("any_value" | "isnull" | "uuid" | "uuid_short" | "random_bytes" | "rand" | "pi", _) => {
                 Err(wrong_count(&name))
             }
-            _ => match Function::from_name(&name) {
-                Some(function) if function.takes(plain.len()) => self.call_with(function, &plain, names),
-                Some(_) => Err(wrong_count(&name)),
+            _ => match Function::from_name(&name).filter(|function| !function.is_newer()) {
+                Some(function) => self.call_by_name(function, &name, &plain, names),
                 None => self.stored_function(function, &plain, names),
             },
+        }
+    }
+
+    /// A call of the function that has this name, or of its overload.
+    pub(crate) fn call_by_name(
+        &self,
+        function: Function,
+        name: &str,
+        arguments: &[&Ast],
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let function = function.overload(arguments.len());
+        if function.takes(arguments.len()) {
+            self.call_with(function, arguments, names)
+        } else {
+            Err(wrong_count(name))
         }
     }
 
@@ -171,8 +186,8 @@ impl Binder<'_> {
         arguments: Vec<Expr>,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        for calls in [&self.volatile_calls, &self.built_in_volatile_calls] {
-            calls.update(|count| count + usize::from(function.is_volatile()));
+        if function.is_volatile() {
+            self.count_volatile(Calls::BUILT_IN);
         }
         let (mut converted, mut alternatives) = (Vec::new(), Vec::new());
         for (index, argument) in arguments.into_iter().enumerate() {
@@ -216,10 +231,22 @@ impl Binder<'_> {
             }
             Function::AesEncrypt | Function::AesDecrypt if let Some(mode) = settings.encryption_mode => {
                 converted.insert(0, setting(mode));
-                let encrypts = function == Function::AesEncrypt;
-                return Ok(
-                    if encrypts { cipher::ENCRYPT_IN_MODE } else { cipher::DECRYPT_IN_MODE }.call(converted)
-                );
+                let in_mode = if function == Function::AesEncrypt {
+                    Function::AesEncryptInMode
+                } else {
+                    Function::AesDecryptInMode
+                };
+                return Ok(Expr::Call(in_mode, converted));
+            }
+            Function::ExtractValue => {
+                let collation = self.collation_of(&converted, names)?;
+                converted
+                    .push(constant(&collation.is_none_or(|collation| collation.is_case_sensitive()).into()));
+            }
+            // Workers evaluate the distance of a known metric.
+            Function::Distance if let Some(Datum::Text(metric)) = converted[2].literal_value() => {
+                let (b, a) = (converted.swap_remove(1), converted.swap_remove(0));
+                return Ok(Expr::distance(metric_named(&metric)?, a, b));
             }
             _ => {}
         }
@@ -460,36 +487,6 @@ impl Binder<'_> {
         };
         self.volatile.set(true);
         Ok(Some(constant(&value)))
-    }
-}
-
-impl Binder<'_> {
-    /// A call of a function that has no variant in [`Function`].
-    pub(crate) fn named_call(
-        &self,
-        function: &'static NamedFunction,
-        arguments: &[&Ast],
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let function = function.overload(arguments.len());
-        if !function.takes(arguments.len()) {
-            return Err(wrong_count(function.name()));
-        }
-        let mut values = Vec::new();
-        for (index, argument) in arguments.iter().enumerate() {
-            let value = self.expr(argument, names)?;
-            values.push(match function.argument(index) {
-                Argument::Json => json::document(value, index, function.name()),
-                Argument::Real => names.real(value),
-                Argument::Count => names.number(value),
-                _ => names.string(value),
-            });
-        }
-        if function.name() == "extractvalue" {
-            let collation = self.collation_of(&values, names)?;
-            values.push(constant(&collation.is_none_or(|collation| collation.is_case_sensitive()).into()));
-        }
-        super::search::specialized(function, values)
     }
 }
 

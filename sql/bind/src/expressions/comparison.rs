@@ -286,7 +286,8 @@ impl Binder<'_> {
         let collations = values.iter().filter_map(|value| self.collation_of([&of, value], names).transpose());
         let collations = collations.collect::<Result<Vec<_>, _>>()?;
         // Separate comparisons would call a function once for each.
-        if collations.iter().all(|collation| *collation == collations[0]) || self.volatile_calls.get() > 0 {
+        if collations.iter().all(|collation| *collation == collations[0]) || self.volatile_calls.get().all > 0
+        {
             return self.against_list(of, values, Construct::Operator, names);
         }
         let equal =

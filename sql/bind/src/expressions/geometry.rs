@@ -1,7 +1,7 @@
 //! Recognizes spatial values, which expressions hold as binary strings.
 
 use twofold_expr::{
-    expression::{Function, named_function::NamedFunction, tree::Expr},
+    expression::{Function, tree::Expr},
     types::SqlType,
 };
 use twofold_proto::catalog::{DeclaredType, GeometryType};
@@ -18,7 +18,7 @@ fn is_geometry(expr: &Expr, is_leaf: &dyn Fn(&Expr) -> bool) -> bool {
     };
     expr.bound_type().is_binary()
         && match expr {
-            Expr::Named(function, _) => function.returns_geometry(),
+            Expr::Call(function, _) if function.is_newer() => function.returns_geometry(),
             // No other binary type needs its declaration.
             _ if expr.declaration().is_some() => true,
             Expr::Collated(inner, _) => is_geometry(inner, is_leaf),
@@ -77,7 +77,7 @@ impl Names<'_> {
             None => self.of_subquery(leaf, Select::answers_geometry) == Some(true),
         };
         if is_geometry(&operand, &is_leaf) {
-            NamedFunction::call_of("st_asgeojson", vec![operand])
+            Expr::Call(Function::StAsGeojson, vec![operand])
         } else {
             operand
         }
@@ -86,7 +86,7 @@ impl Names<'_> {
 
 /// The type of a column for a spatial expression. Only POINT() has a more specific one than GEOMETRY.
 pub(crate) fn type_of(expr: &Expr) -> DeclaredType {
-    DeclaredType::Geometry(if matches!(expr, Expr::Named(function, _) if function.name() == "point") {
+    DeclaredType::Geometry(if matches!(expr, Expr::Call(Function::Point, _)) {
         GeometryType::Point
     } else {
         GeometryType::Geometry

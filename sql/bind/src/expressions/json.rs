@@ -3,11 +3,7 @@
 use twofold_expr::{
     aggregate::AggregateKind,
     error::SqlError,
-    expression::{
-        Conversion, Function, Unary,
-        json::{ELEMENT, TEMPORAL},
-        tree::Expr,
-    },
+    expression::{Conversion, Function, Unary, tree::Expr},
     group::aggregate::{Aggregate, Concat},
     kind::Kind,
     types::SqlType,
@@ -124,7 +120,7 @@ impl Binder<'_> {
     /// A document as the string of a date, or else of a TIME.
     pub(super) fn json_temporal(&self, document: Expr, is_time: bool) -> Expr {
         let checked = match self.has_typed_json() {
-            true => TEMPORAL.call(vec![document, constant(&is_time.into())]),
+            true => Expr::Call(Function::JsonTemporal, vec![document, constant(&is_time.into())]),
             false => document,
         };
         checked.converted(Conversion::JsonString)
@@ -199,7 +195,10 @@ impl Binder<'_> {
                 .collect::<Result<Vec<Expr>, SqlError>>()?;
             let item = match enclose {
                 Function::JsonOfMembers => self.call(Function::JsonMember, operands, names)?,
-                _ => ELEMENT.call(vec![self.json_scalar(names.for_json(operands.remove(0)))]),
+                _ => Expr::Call(
+                    Function::JsonElement,
+                    vec![self.json_scalar(names.for_json(operands.remove(0)))],
+                ),
             };
             Ok(joined(item, b","))
         };

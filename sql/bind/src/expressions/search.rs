@@ -3,14 +3,8 @@
 use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
-    expression::{
-        Function,
-        json::elements::{ELEMENTS, HAS_ELEMENTS, WANTED_ELEMENTS},
-        named_function::NamedFunction,
-        tree::Expr,
-        vector::metric_named,
-    },
-    search::{EXPANDED, MATCH, SEARCH, Syntax},
+    expression::{Function, tree::Expr},
+    search::Syntax,
     types::SqlType,
     value::Datum,
 };
@@ -74,8 +68,8 @@ impl Binder<'_> {
             Datum::Binary(Syntax { tokenizer, is_boolean: mode == MatchMode::Boolean }.to_bytes().to_vec());
         let head = [Datum::UInt(schema.id.0.into()), Datum::UInt(index.0.into()), syntax];
         let score = |text: Expr, columns: Vec<Expr>| {
-            let search = SEARCH.call(head.iter().map(constant).chain([text]).collect());
-            MATCH.call([search].into_iter().chain(columns).collect())
+            let search = Expr::Call(Function::TextSearch, head.iter().map(constant).chain([text]).collect());
+            Expr::Call(Function::Match, [search].into_iter().chain(columns).collect())
         };
         if mode != MatchMode::Expanded {
             return Ok(score(text, columns));
@@ -85,7 +79,7 @@ impl Binder<'_> {
         let indexed = schema.search_index(index).into_iter().flat_map(|index| &index.columns);
         let own: Vec<Expr> = indexed.map(|&at| Expr::Column(at.into(), table.sql_type(at.into()))).collect();
         let rows = self.text_of_rows(table, score(text.clone(), own.clone()), own, names)?;
-        Ok(score(EXPANDED.call(vec![constant(&head[2]), text, rows]), columns))
+        Ok(score(Expr::Call(Function::ExpandedSearch, vec![constant(&head[2]), text, rows]), columns))
     }
 
     /// A subquery for the text in some columns of the rows that satisfy a condition.
@@ -143,7 +137,11 @@ impl Binder<'_> {
                 &of_type("char/binary BLOBs"),
             ),
         ])?;
-        Ok(Expr::elements(ELEMENTS, json::document(self.expr(document, names)?, 0, "cast_as_array"), element))
+        Ok(Expr::elements(
+            Function::Elements,
+            json::document(self.expr(document, names)?, 0, "cast_as_array"),
+            element,
+        ))
     }
 
     /// MariaDB's VEC_DISTANCE has the metric of the index on one of its arguments.
@@ -179,13 +177,17 @@ impl Binder<'_> {
                 let Some(text) = table.schema.column(at).key_expression() else { continue };
                 let indexed =
                     self.key_part(table, "", text)?.0.with_columns(&|at, of| Expr::Column(offset + at, of));
-                let Some([document, element]) = indexed.arguments_of(ELEMENTS) else { continue };
+                let Some([document, element]) = indexed.arguments_of(Function::Elements) else { continue };
                 added.extend(
                     filter.conjuncts().iter().filter_map(|condition| wanted(condition, document)).map(
                         |(values, needs_all)| {
-                            let wanted = WANTED_ELEMENTS.call(vec![values.clone(), element.clone()]);
+                            let wanted =
+                                Expr::Call(Function::WantedElements, vec![values.clone(), element.clone()]);
                             let column = Expr::Column(offset + at, table.sql_type(at));
-                            HAS_ELEMENTS.call(vec![column, wanted, constant(&needs_all.into())])
+                            Expr::Call(
+                                Function::HasElements,
+                                vec![column, wanted, constant(&needs_all.into())],
+                            )
                         },
                     ),
                 );
@@ -205,17 +207,6 @@ fn wanted<'e>(condition: &'e Expr, document: &Expr) -> Option<(&'e Expr, bool)> 
         _ => return None,
     };
     found.0.is_constant().then_some(found)
-}
-
-/// A call of a named function, as its form that workers evaluate if it has one.
-pub(super) fn specialized(function: &'static NamedFunction, mut values: Vec<Expr>) -> Result<Expr, SqlError> {
-    match values.get(2).and_then(Expr::literal_value) {
-        Some(Datum::Text(metric)) if function.name() == "distance" => {
-            let (b, a) = (values.swap_remove(1), values.swap_remove(0));
-            Ok(Expr::distance(metric_named(&metric)?, a, b))
-        }
-        _ => Ok(function.call(values)),
-    }
 }
 
 /// The order of a query that states none: the rows that its full-text search ranks highest come first, and then the lowest keys.

@@ -186,9 +186,9 @@ impl Binder<'_> {
         answer: Answer,
         quantified: Option<Quantified>,
     ) -> Result<Expr, SqlError> {
-        let calls = self.volatile_calls.get();
+        let calls = self.volatile_calls.get().all;
         let select = self.query(query, Some(names))?;
-        self.answer_of(select, self.volatile_calls.get() > calls, names, answer, quantified)
+        self.answer_of(select, self.volatile_calls.get().all > calls, names, answer, quantified)
     }
 
     /// The expression that stands for the answer of a subquery, which was bound with `names` around it.

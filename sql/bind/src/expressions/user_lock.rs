@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     Binder,
+    queries::evaluation::Calls,
     tree::{Given, Select, Statement},
 };
 
@@ -50,7 +51,7 @@ impl Binder<'_> {
         };
         programs.note_use();
         self.calls_functions.set(true);
-        self.volatile_calls.update(|count| count + 1);
+        self.count_volatile(Calls::OTHER);
         Ok(Some(user_lock::call_per_row(call)))
     }
 

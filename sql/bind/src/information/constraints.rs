@@ -4,7 +4,7 @@ use twofold_expr::value::Datum;
 use twofold_proto::catalog::{constraint::CheckState, schema::Schema};
 use twofold_sql_accounts::name::TableName;
 
-use crate::{PRIMARY, definitions::constraint::published};
+use crate::{PRIMARY, table::published};
 
 /// For `TABLE_CONSTRAINTS`.
 pub(super) fn table_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {

@@ -5,7 +5,6 @@ use twofold_expr::{
     collation::Derivation,
     error::{SqlError, codes},
     expression::{Function, tree::Expr},
-    search::MATCH,
 };
 use twofold_sql_syntax::{Syntax, VariableName, ast};
 
@@ -167,7 +166,7 @@ fn lifted(select: &mut Select) -> Vec<Expr> {
             // Together with its operand it is exact, also in the hour that a time zone repeats.
             Expr::Call(Function::ToUtc, _) => true,
             Expr::Awaited(..) => true,
-            Expr::Named(function, _) => *function == MATCH,
+            Expr::Call(function, _) if function.is_newer() => *function == Function::Match,
             Expr::Declared(..) => false,
             // A long value need not leave its data node.
             _ => {

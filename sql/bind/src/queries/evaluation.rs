@@ -28,10 +28,23 @@ pub struct Evaluation {
 }
 
 /// The numbers of volatile calls that have been bound.
-#[derive(Clone, Copy)]
-pub(super) struct Calls {
-    all: usize,
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Calls {
+    pub all: usize,
+    /// Without stored functions and user locks.
     built_in: usize,
+}
+
+impl Calls {
+    pub const BUILT_IN: Calls = Calls { all: 1, built_in: 1 };
+    pub const OTHER: Calls = Calls { all: 1, built_in: 0 };
+}
+
+impl Binder<'_> {
+    pub(crate) fn count_volatile(&self, more: Calls) {
+        self.volatile_calls
+            .update(|calls| Calls { all: calls.all + more.all, built_in: calls.built_in + more.built_in });
+    }
 }
 
 /// How often the rows of a source are computed.
@@ -146,7 +159,7 @@ impl Source {
 
 impl Binder<'_> {
     pub(super) fn calls_so_far(&self) -> Calls {
-        Calls { all: self.volatile_calls.get(), built_in: self.built_in_volatile_calls.get() }
+        self.volatile_calls.get()
     }
 
     /// That of rows which have just been bound, after so many volatile `calls`. `is_temporary` stands for ALGORITHM=TEMPTABLE.
@@ -158,13 +171,13 @@ impl Binder<'_> {
         references: Option<&References>,
     ) -> Evaluation {
         let (is_volatile, is_materialized) =
-            (self.volatile_calls.get() > calls.all, is_temporary || !made.is_mergeable());
+            (self.volatile_calls.get().all > calls.all, is_temporary || !made.is_mergeable());
         // Its calls are not repeated with the subquery around it.
         if is_materialized && !made.is_correlated() {
-            self.volatile_calls.set(calls.all);
+            self.volatile_calls.update(|now| Calls { all: calls.all, ..now });
         }
         references.iter().for_each(|references| references.update(|count| count + 1));
-        let is_random = self.built_in_volatile_calls.get() > calls.built_in;
+        let is_random = self.volatile_calls.get().built_in > calls.built_in;
         Evaluation { is_volatile, is_random, is_materialized, references: references.cloned() }
     }
 }

@@ -265,8 +265,7 @@ impl<'a> Binder<'a> {
         self.expansion.adopt(&binder.expansion);
         self.copied.set(binder.copied.get());
         self.calls_functions.update(|calls| calls || binder.calls_functions.get());
-        self.volatile_calls.update(|count| count + binder.volatile_calls.get());
-        self.built_in_volatile_calls.update(|count| count + binder.built_in_volatile_calls.get());
+        self.count_volatile(binder.volatile_calls.get());
         self.volatile.set(self.volatile.get() || binder.volatile.get());
         Ok(made)
     }

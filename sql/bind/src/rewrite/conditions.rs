@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use twofold_expr::{
     expression::{Binary, Context, Conversion, Function, Unary, set::Class, tree::Expr},
-    search::MATCH,
     types::SqlType,
     value::Datum,
 };
@@ -183,8 +182,11 @@ fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
         }
     }
     let collation = matches!(expr, Expr::Collated(..)).then(|| expr.split_collated().1);
-    let bytes_max =
-        if matches!(expr, Expr::Named(..)) { FOLDED_ARGUMENT_BYTES_MAX } else { FOLDED_BYTES_MAX };
+    let bytes_max = if matches!(expr, Expr::Call(function, _) if function.is_newer()) {
+        FOLDED_ARGUMENT_BYTES_MAX
+    } else {
+        FOLDED_BYTES_MAX
+    };
     let fold = || map_operands(expr, |operand| fold_within(operand, context, bytes_max));
     match collation {
         Some(collation) => context.with_collation(collation, fold),
@@ -198,9 +200,9 @@ pub fn required_match(condition: &Expr) -> Option<(&Expr, &[Expr])> {
         Expr::Unary(Unary::IsTrue, inner) | Expr::Convert(inner, _) => return required_match(inner),
         Expr::Binary(operator, left, right) if right.is_constant() => (*operator, left, right),
         Expr::Binary(operator, left, right) => (operator.mirrored(), right, left),
-        _ => return Some((condition, condition.arguments_of(MATCH)?)),
+        _ => return Some((condition, condition.arguments_of(Function::Match)?)),
     };
-    let arguments = score.arguments_of(MATCH)?;
+    let arguments = score.arguments_of(Function::Match)?;
     let bound = bound.literal_value().filter(|value| !value.is_null())?.to_f64();
     let excludes_zero = match operator {
         Binary::Greater => bound >= 0.0,

@@ -1,11 +1,15 @@
 //! A table as a statement uses it.
 
+pub(crate) mod row_checks;
 pub mod rows;
 
 use std::sync::Arc;
 
 use twofold_expr::{declared::Declared, expression::tree::Expr, time_zone::TimeZone, types::SqlType};
-use twofold_proto::catalog::schema::Schema;
+use twofold_proto::catalog::{
+    constraint::{CheckState, Constraints},
+    schema::Schema,
+};
 use twofold_sql_accounts::name::TableName;
 
 use super::Triggers;
@@ -30,7 +34,7 @@ pub struct BoundTable {
     /// In such a table, the triggers that the statement can fire.
     pub triggers: Triggers,
     /// In such a table, the conditions on the written rows.
-    pub row_checks: Option<Arc<crate::writes::row_checks::RowChecks>>,
+    pub row_checks: Option<Arc<row_checks::RowChecks>>,
     /// The names that a view or a row alias gives its columns. The statement cannot refer to a column that has none.
     pub(crate) column_aliases: Option<Arc<[Option<String>]>>,
     /// Whether the statement assigns values that another table has already stored.
@@ -113,4 +117,18 @@ impl BoundTable {
                 || assignments.iter().any(|(assigned, _)| *assigned == column)
         })
     }
+}
+
+/// The constraints that users see, each kind by ascending name. Those that are being added are left out, and a CHECK constraint
+/// that is being enabled is not enforced yet.
+pub fn published(constraints: &Constraints) -> Constraints {
+    let mut shown = constraints.clone();
+    shown.foreign_keys.retain(|key| !key.is_pending);
+    shown.checks.retain(|check| check.state != CheckState::Adding);
+    for check in shown.checks.iter_mut().filter(|check| check.state == CheckState::Enabling) {
+        check.state = CheckState::NotEnforced;
+    }
+    shown.foreign_keys.sort_by_cached_key(|key| key.name.to_uppercase());
+    shown.checks.sort_by_cached_key(|check| check.name.to_uppercase());
+    shown
 }

@@ -4,7 +4,6 @@ pub(super) mod assign;
 pub(super) mod load;
 pub(super) mod modify;
 pub mod partition_rows;
-pub(super) mod row_checks;
 pub(super) mod row_defaults;
 pub(super) mod upsert;
 pub(super) mod view_merge;

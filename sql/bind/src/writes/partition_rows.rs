@@ -17,8 +17,8 @@ use crate::{
     definitions::partition_values::for_conditions,
     expressions::names::same_name,
     session::{Duty, Session},
+    table::row_checks::{PartitionCheck, PartitionRule},
     tree::{BoundTable, Rows, Source},
-    writes::row_checks::{PartitionCheck, PartitionRule},
 };
 
 /// The longest condition that the catalog keeps for data nodes.

@@ -3,10 +3,14 @@
 //! The binder decides which conversion an operand needs (`bind/expressions/coerce.rs`); this module carries it out. A conversion that loses
 //! information warns, and the warning is an error in a statement that writes.
 
-use super::{Context, function::Argument, json, named_function::NamedFunction, typing};
+use super::{Context, function::Argument, json, typing};
 use crate::{
     decimal::Decimal,
     error::{SqlError, codes},
+    expression::{
+        Function,
+        function::{Definition, newer},
+    },
     sql_mode::SqlMode,
     temporal,
     temporal_input::{self, Fields, Read},
@@ -161,15 +165,14 @@ pub(super) fn warn_json(wanted: &str, value: &Datum, context: &Context<'_>) -> R
         .warn(codes::JSON_CAST, format!("Invalid JSON value for CAST to {wanted}: '{:.128}'", value.text()))
 }
 
-pub(super) static JSON_INTEGER: &NamedFunction =
-    &NamedFunction::internal(&["json_integer"], &[Argument::Any], SqlType::Json, json::for_integer);
+pub(crate) const JSON_INTEGER: Definition = newer(&[Argument::Any], SqlType::Json, json::for_integer);
 
 impl super::tree::Expr {
     /// Prepares a JSON document for an integer column. A DECIMAL is rounded away from zero at a half.
     /// A string that is more than an integer warns, and keeps its leading digits.
     #[must_use]
     pub fn json_for_integer(self) -> Self {
-        JSON_INTEGER.call(vec![self])
+        Self::Call(Function::JsonInteger, vec![self])
     }
 }
 

@@ -5,13 +5,18 @@
 use twofold_proto::catalog::{Column, DeclaredType};
 
 use super::{
-    Conversion,
+    Conversion, Function,
     function::{Argument, Call},
-    named_function::NamedFunction,
     store::stored_value,
     tree::Expr,
 };
-use crate::{declared::NumberFormat, error::SqlError, types::SqlType, value::Datum};
+use crate::{
+    declared::NumberFormat,
+    error::SqlError,
+    expression::function::{Definition, newer},
+    types::SqlType,
+    value::Datum,
+};
 
 /// The type of a variable or result.
 #[derive(Clone, PartialEq, Debug)]
@@ -22,23 +27,19 @@ pub struct Declaration {
     pub declared_type: DeclaredType,
 }
 
-/// The functions of a value and the members of its type.
-pub(super) static ENUM_POSITION: &NamedFunction =
-    &NamedFunction::internal(&["enum position"], &[Argument::Any], SqlType::UNSIGNED, |call| {
-        Ok(Datum::UInt(member_index(call, &call.text(0)).map_or(0, |index| index as u64 + 1)))
-    })
-    .repeats();
-pub(super) static SET_BITS: &NamedFunction =
-    &NamedFunction::internal(&["set bits"], &[Argument::Any], SqlType::UNSIGNED, |call| {
-        let value = call.text(0);
-        let indexes = value.split_terminator(',').filter_map(|name| member_index(call, name));
-        Ok(Datum::UInt(indexes.fold(0, |bits, index| bits | 1 << (index % 64))))
-    })
-    .repeats();
+pub(crate) const ENUM_POSITION: Definition = newer(&[Argument::Any], SqlType::UNSIGNED, |call| {
+    Ok(Datum::UInt(member_index(call, &call.text(0)).map_or(0, |index| index as u64 + 1)))
+})
+.repeats(1);
+pub(crate) const SET_BITS: Definition = newer(&[Argument::Any], SqlType::UNSIGNED, |call| {
+    let value = call.text(0);
+    let indexes = value.split_terminator(',').filter_map(|name| member_index(call, name));
+    Ok(Datum::UInt(indexes.fold(0, |bits, index| bits | 1 << (index % 64))))
+})
+.repeats(1);
 
-/// The function of a value and a declared type, for [`Expr::as_column`].
-pub(super) static COLUMN_VALUE: &NamedFunction =
-    &NamedFunction::internal(&["column value"], &[Argument::Any, Argument::Any], SqlType::Null, column_value);
+pub(crate) const COLUMN_VALUE: Definition =
+    newer(&[Argument::Any, Argument::Any], SqlType::Null, column_value);
 
 fn column_value(call: &Call<'_>) -> Result<Datum, SqlError> {
     let declared_type = match DeclaredType::named(&call.text(1)) {
@@ -61,7 +62,7 @@ impl Expr {
     pub fn as_column(self, column: &Column) -> Expr {
         let declared_type =
             Expr::Constant(Datum::Text(column.declared_type.to_string()), SqlType::Text(u32::MAX));
-        let value = COLUMN_VALUE.call(vec![self, declared_type]);
+        let value = Expr::Call(Function::ColumnValue, vec![self, declared_type]);
         Expr::Convert(Box::new(value), Conversion::Declare(SqlType::of(column)))
     }
 
@@ -93,11 +94,14 @@ impl Expr {
     /// The position of an ENUM variable's value, or the bits of a SET variable's.
     pub fn member_number(&self) -> Option<Expr> {
         let (value, declaration) = self.value_and_declaration().filter(|_| self.bound_type().is_text())?;
-        let function =
-            if matches!(declaration.declared_type, DeclaredType::Set(_)) { SET_BITS } else { ENUM_POSITION };
+        let function = if matches!(declaration.declared_type, DeclaredType::Set(_)) {
+            Function::SetBits
+        } else {
+            Function::EnumPosition
+        };
         let members = declaration.declared_type.members().iter();
         let members = members.map(|member| Expr::Constant(member.as_str().into(), declaration.sql_type));
-        Some(function.call([value.clone()].into_iter().chain(members).collect()))
+        Some(Expr::Call(function, [value.clone()].into_iter().chain(members).collect()))
     }
 
     /// The declared type of a variable or result, if [`Expr::with_declaration`] has attached it.

@@ -62,7 +62,6 @@ impl Expr {
             Expr::Convert(inner, conversion) => conversion.apply(inner.evaluate(row, context)?, context),
             Expr::Cast(inner, sql_type) => cast(inner.evaluate(row, context)?, *sql_type, context),
             Expr::Call(function, arguments) => call(*function, arguments, row, context),
-            Expr::Named(function, arguments) => function.evaluate(arguments, row, context),
             Expr::Awaited(call, arguments) => call.evaluate(arguments, row, context),
             Expr::Declared(inner, _) => inner.evaluate(row, context),
         }

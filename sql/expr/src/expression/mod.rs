@@ -11,7 +11,6 @@ pub mod evaluate;
 pub mod function;
 pub mod json;
 mod long_list;
-pub mod named_function;
 mod numeric;
 pub mod pattern;
 mod predicate;

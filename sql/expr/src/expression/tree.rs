@@ -4,10 +4,7 @@ use std::{fmt, sync::Arc};
 
 use twofold_proto::row::collation::Collation;
 
-use super::{
-    Binary, Context, Conversion, Function, Unary, declaration::Declaration, named_function::NamedFunction,
-    stored_call::Awaited,
-};
+use super::{Binary, Context, Conversion, Function, Unary, declaration::Declaration, stored_call::Awaited};
 use crate::{error::SqlError, types::SqlType, value::Datum};
 
 /// How a value is compared with a set.
@@ -62,8 +59,6 @@ pub enum Expr {
     SortKey(Box<Expr>, Collation),
     /// An implicit conversion.
     Convert(Box<Expr>, Conversion),
-    /// A built-in function that is not a [`Function`].
-    Named(&'static NamedFunction, Vec<Expr>),
     /// A call that the executor waits for, such as that of a stored function.
     Awaited(Box<Awaited>, Vec<Expr>),
     /// The value of a program's variable or result, whose declared type says more than an [`SqlType`].
@@ -98,9 +93,18 @@ impl Expr {
         }
     }
 
+    /// The arguments, if it is a call of this function.
+    #[inline]
+    pub fn arguments_of(&self, function: Function) -> Option<&[Expr]> {
+        match self {
+            Expr::Call(called, arguments) if *called == function => Some(arguments),
+            _ => None,
+        }
+    }
+
     /// Whether it is a call of any kind of function, or has a declaration.
     pub fn is_call(&self) -> bool {
-        matches!(self, Expr::Call(..) | Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..))
+        matches!(self, Expr::Call(..) | Expr::Awaited(..) | Expr::Declared(..))
     }
 
     /// Calls with all expressions right within this one.
@@ -125,9 +129,7 @@ impl Expr {
                 call(right);
             }
             Expr::Any(list) => list.iter().for_each(call),
-            Expr::All(list) | Expr::Call(_, list) | Expr::Named(_, list) | Expr::Awaited(_, list) => {
-                list.iter().for_each(call)
-            }
+            Expr::All(list) | Expr::Call(_, list) | Expr::Awaited(_, list) => list.iter().for_each(call),
             Expr::In(of, list) => {
                 call(of);
                 list.iter().for_each(call);
@@ -177,7 +179,6 @@ impl Expr {
             Expr::All(parts) => Expr::All(list(parts, replace)?),
             Expr::Any(parts) => Expr::any(list(Arc::unwrap_or_clone(parts), replace)?),
             Expr::Call(function, arguments) => Expr::Call(function, list(arguments, replace)?),
-            Expr::Named(function, arguments) => Expr::Named(function, list(arguments, replace)?),
             Expr::Awaited(call, arguments) => Expr::Awaited(call, list(arguments, replace)?),
             Expr::Declared(inner, declaration) => Expr::Declared(Box::new(replace(*inner)?), declaration),
             Expr::In(of, parts) => {
@@ -346,7 +347,6 @@ impl fmt::Display for Expr {
             | Expr::Convert(inner, _)
             | Expr::Declared(inner, _) => inner.fmt(f),
             Expr::Call(function, arguments) => call(f, function.name(), arguments),
-            Expr::Named(function, arguments) => call(f, function.name(), arguments),
             Expr::Awaited(awaited, arguments) => call(f, awaited.callee.name(), arguments),
         }
     }

@@ -86,7 +86,6 @@ impl Expr {
             Expr::Call(Function::Coalesce | Function::IfNull, arguments) => {
                 return merged(arguments, parameters);
             }
-            Expr::Named(function, _) => function.returns,
             Expr::Awaited(call, _) => call.returns,
             Expr::Declared(_, declaration) => declaration.sql_type,
             Expr::Call(function, arguments) => {

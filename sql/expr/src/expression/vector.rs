@@ -3,12 +3,13 @@
 use twofold_proto::search::vector::{DIMENSIONS_MAX, Metric, components, dimensions};
 
 use super::{
+    Function,
     function::{Argument, Call},
-    named_function::{Form, NamedFunction},
     tree::Expr,
 };
 use crate::{
     error::{SqlError, codes},
+    expression::function::{Body, Definition, Size, newer},
     types::SqlType,
     value::{Datum, float_text},
 };
@@ -18,29 +19,27 @@ const TEXT: SqlType = SqlType::Text(0xff_ffff);
 const ONE: &[Argument] = &[Argument::Text];
 const TWO: &[Argument] = &[Argument::Text; 2];
 
-pub(super) static FUNCTIONS: [NamedFunction; 8] = [
-    NamedFunction::new(&["string_to_vector", "to_vector", "vec_fromtext"], ONE, VECTOR, from_text),
-    NamedFunction::new(&["vector_to_string", "from_vector"], ONE, TEXT, |call| to_text(call, scientific)),
-    NamedFunction::new(&["vec_totext"], ONE, TEXT, |call| to_text(call, float_text)),
-    NamedFunction::new(&["vector_dim"], ONE, SqlType::BIGINT, |call| {
-        Ok(Datum::Int(components(vector(call, 0)?).count() as i64))
-    }),
-    NamedFunction::new(&["distance", "vector_distance"], &[Argument::Text; 3], SqlType::Double, |call| {
-        distance(call, metric_named(&call.text(2))?)
-    }),
-    distance_function(&["vec_distance_euclidean"], |call| distance(call, Metric::Euclidean)),
-    distance_function(&["vec_distance_cosine"], |call| distance(call, Metric::Cosine)),
-    distance_function(&["dot"], |call| distance(call, Metric::Dot)).in_form(Form::Internal),
-];
+pub(crate) const STRING_TO_VECTOR: Definition = newer(ONE, VECTOR, from_text);
+pub(crate) const VECTOR_TO_STRING: Definition = newer(ONE, TEXT, |call| to_text(call, scientific));
+pub(crate) const VEC_TO_TEXT: Definition = newer(ONE, TEXT, |call| to_text(call, float_text));
+pub(crate) const VECTOR_DIM: Definition =
+    newer(ONE, SqlType::BIGINT, |call| Ok(Datum::Int(components(vector(call, 0)?).count() as i64)));
+pub(crate) const DISTANCE: Definition =
+    newer(&[Argument::Text; 3], SqlType::Double, |call| distance(call, metric_named(&call.text(2))?));
+pub(crate) const VEC_DISTANCE_EUCLIDEAN: Definition =
+    distance_function(|call| distance(call, Metric::Euclidean));
+pub(crate) const VEC_DISTANCE_COSINE: Definition = distance_function(|call| distance(call, Metric::Cosine));
+pub(crate) const DOT: Definition = distance_function(|call| distance(call, Metric::Dot));
 
-const fn distance_function(
-    names: &'static [&'static str],
-    body: fn(&Call<'_>) -> Result<Datum, SqlError>,
-) -> NamedFunction {
-    NamedFunction::new(names, TWO, SqlType::Double, body).pushed()
+const fn distance_function(body: Body) -> Definition {
+    newer(TWO, SqlType::Double, body).pushed(Size::Scalar)
 }
 
-const DISTANCES: [(Metric, usize); 3] = [(Metric::Euclidean, 5), (Metric::Cosine, 6), (Metric::Dot, 7)];
+const DISTANCES: [(Metric, Function); 3] = [
+    (Metric::Euclidean, Function::VecDistanceEuclidean),
+    (Metric::Cosine, Function::VecDistanceCosine),
+    (Metric::Dot, Function::Dot),
+];
 
 /// The metric that the third argument of DISTANCE names.
 ///
@@ -56,13 +55,13 @@ pub fn metric_named(name: &str) -> Result<Metric, SqlError> {
 impl Expr {
     /// The distance of two vectors.
     pub fn distance(metric: Metric, a: Expr, b: Expr) -> Expr {
-        FUNCTIONS[DISTANCES[metric as usize].1].call(vec![a, b])
+        Expr::Call(DISTANCES[metric as usize].1, vec![a, b])
     }
 
     /// If it is the distance of a column from a constant vector: the metric, the column and the vector.
     pub fn as_distance(&self) -> Option<(Metric, usize, &[u8])> {
-        let Expr::Named(function, arguments) = self else { return None };
-        let (metric, _) = DISTANCES.into_iter().find(|(_, at)| FUNCTIONS[*at] == **function)?;
+        let Expr::Call(function, arguments) = self else { return None };
+        let (metric, _) = DISTANCES.into_iter().find(|(_, own)| own == function)?;
         match &arguments[..] {
             [Expr::Column(column, _), Expr::Constant(value, _)]
             | [Expr::Constant(value, _), Expr::Column(column, _)] => {

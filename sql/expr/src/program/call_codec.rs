@@ -1,4 +1,4 @@
-//! The encoded form of the calls that [`Function`] has no variant for.
+//! The encoded form of declarations, and of the calls of stored functions, user locks and [newer](Function::is_newer) functions.
 //!
 //! Each is written as a call of [`Function::Stored`]. Six constants precede its arguments: a NULL of the result's type, a database, a
 //! name, and the name, user and host of a calling view. Only a stored function has a database. The name of a function that SQL cannot
@@ -15,7 +15,6 @@ use crate::{
     expression::{
         Function,
         declaration::Declaration,
-        named_function::{Form, NamedFunction},
         stored_call::{Awaited, Callee, CallingView},
         tree::Expr,
     },
@@ -45,10 +44,10 @@ pub(crate) fn flattened(call: &Expr) -> Vec<Expr> {
         head.into_iter().chain(arguments.iter().cloned()).collect()
     };
     match call {
-        Expr::Named(function, arguments) => with_head(
-            function.returns,
+        Expr::Call(function, arguments) => with_head(
+            function.fixed_type().unwrap_or(SqlType::Null),
             "",
-            &format!("{}{}", sign(function), function.name()),
+            &encoded_name(*function),
             None,
             arguments,
         ),
@@ -84,8 +83,8 @@ pub(crate) fn restored(mut values: Vec<Expr>) -> Expr {
     let view = text(3).map(|name| CallingView { name, definer: text(4).zip(text(5)) });
     let mut arguments = values.split_off(FIRST_ARGUMENT);
     if database.is_empty() {
-        if let Some(function) = named(&name) {
-            return function.call(arguments);
+        if let Some(function) = decoded_name(&name).filter(|function| function.is_newer()) {
+            return Expr::Call(function, arguments);
         }
         if let Some(text) = declared.filter(|_| name == DECLARED) {
             let declaration = Declaration { sql_type: returns, declared_type: DeclaredType::named(&text) };
@@ -102,8 +101,8 @@ pub(crate) fn restored(mut values: Vec<Expr>) -> Expr {
 }
 
 /// The size of the constants before a function's arguments, if each takes `unit` bytes besides its text.
-pub(super) fn head_bytes(function: &NamedFunction, unit: u64) -> u64 {
-    FIRST_ARGUMENT as u64 * unit + (sign(function).len() + function.name().len()) as u64
+pub(super) fn head_bytes(function: Function, unit: u64) -> u64 {
+    FIRST_ARGUMENT as u64 * unit + encoded_name(function).len() as u64
 }
 
 /// How programs name a function.
@@ -114,17 +113,4 @@ pub(super) fn encoded_name(function: Function) -> Cow<'static, str> {
 /// Reverses [`encoded_name`].
 pub(super) fn decoded_name(name: &str) -> Option<Function> {
     name.strip_prefix(SIGN).map_or_else(|| Function::from_name(name), |name| Function::find(name, true))
-}
-
-fn sign(function: &NamedFunction) -> &'static str {
-    if function.form == Form::Plain { "" } else { SIGN }
-}
-
-fn named(name: &str) -> Option<&'static NamedFunction> {
-    match name.strip_prefix(SIGN) {
-        Some(name) => {
-            NamedFunction::all().find(|function| function.form != Form::Plain && function.name() == name)
-        }
-        None => NamedFunction::find(name),
-    }
 }

@@ -12,7 +12,7 @@ use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX, row::collatio
 use super::{call_codec, expr_codec::marks};
 use crate::{
     expression::{Conversion, Function, function::Size, json, tree::Expr, typing},
-    search::{self, TextQuery},
+    search::TextQuery,
     types::SqlType,
     value::Datum,
     wide::DIGITS_MAX,
@@ -244,9 +244,10 @@ impl Meter {
             Expr::SortKey(_, by) if by.is_binary() => operands[0],
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
-            Expr::Named(function, arguments) if function.is_pushed => {
-                self.cost += Linear::fixed(CALL_COST + call_codec::head_bytes(function, UNIT));
-                if *function == search::MATCH {
+            Expr::Call(function, arguments) if function.is_newer() => {
+                function.pushdown().filter(|_| function.takes(arguments.len()))?;
+                self.cost += Linear::fixed(CALL_COST + call_codec::head_bytes(*function, UNIT));
+                if *function == Function::Match {
                     let Some(Expr::Constant(query, _)) = arguments.first() else { return None };
                     // The planner asks with NULL in place of a value that it does not know yet.
                     let cost = |query| Some(TextQuery::decode(query)?.cost());

@@ -326,12 +326,12 @@ pub(super) fn put_expr(expr: &Expr, out: &mut Vec<u8>) {
             start(CAST, &[inner]);
             put_type(*sql_type, out);
         }
-        Expr::Call(function, arguments) => {
+        Expr::Call(function, arguments) if !function.is_newer() => {
             start(CALL, &[]);
             put_bytes(super::call_codec::encoded_name(*function).as_bytes(), out);
             put_exprs(arguments, out);
         }
-        Expr::Named(..) | Expr::Awaited(..) | Expr::Declared(..) => {
+        Expr::Call(..) | Expr::Awaited(..) | Expr::Declared(..) => {
             put_expr(&Expr::Call(Function::Stored, call_codec::flattened(expr)), out);
         }
         Expr::Collated(inner, collation) | Expr::SortKey(inner, collation) => {

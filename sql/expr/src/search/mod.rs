@@ -1,7 +1,7 @@
 //! Full-text searches, as InnoDB reads and ranks them. See `docs/reference/sql-search.md`.
 //!
-//! The binder turns `MATCH (columns) AGAINST (text)` into two calls. [`SEARCH`] encodes the text with the weights of its words,
-//! which the executor has obtained beforehand. [`MATCH`] computes a row's score from that value and the columns alone, so it has
+//! The binder turns `MATCH (columns) AGAINST (text)` into two calls. [`TextSearch`](crate::expression::Function::TextSearch) encodes the text with the weights of its words,
+//! which the executor has obtained beforehand. [`Match`](crate::expression::Function::Match) computes a row's score from that value and the columns alone, so it has
 //! the same result with or without the index, and on any node.
 
 mod parse;
@@ -21,27 +21,16 @@ use twofold_proto::{
 use self::parse::{Item, Node, Operator};
 use crate::{
     error::{SqlError, codes},
-    expression::{
-        function::{Argument, Call},
-        named_function::{BYTES, NamedFunction},
-    },
+    expression::function::{Argument, BYTES, Call, Definition, Nulls, Size, newer},
     types::SqlType,
     value::Datum,
 };
 
-/// The function of a table ID, an index ID, a [`Syntax`] and the text.
-pub static SEARCH: &NamedFunction =
-    &NamedFunction::internal(&["search"], &[Argument::Any; 4], BYTES, search).handles_nulls();
-/// The function of a result of [`SEARCH`] and the columns.
-pub static MATCH: &NamedFunction =
-    &NamedFunction::internal(&["match"], &[Argument::Any; 2], SqlType::Double, score)
-        .repeats()
-        .handles_nulls()
-        .pushed();
-/// The function of a [`Syntax`], the text of a search, and the text of the rows that it finds.
-pub static EXPANDED: &NamedFunction =
-    &NamedFunction::internal(&["expanded"], &[Argument::Any; 3], SqlType::Text(u32::MAX), expanded)
-        .handles_nulls();
+pub(crate) const SEARCH: Definition = newer(&[Argument::Any; 4], BYTES, search).nulls(Nulls::Handled);
+pub(crate) const MATCH: Definition =
+    newer(&[Argument::Any; 2], SqlType::Double, score).repeats(1).nulls(Nulls::Handled).pushed(Size::Scalar);
+pub(crate) const EXPANDED: Definition =
+    newer(&[Argument::Any; 3], SqlType::Text(u32::MAX), expanded).nulls(Nulls::Handled);
 /// The decoded queries that an evaluation keeps.
 const CACHED_MAX: usize = 16;
 
@@ -55,7 +44,7 @@ pub struct Syntax {
 }
 
 impl Syntax {
-    /// The argument of [`SEARCH`].
+    /// The argument of [`TextSearch`](crate::expression::Function::TextSearch).
     pub fn to_bytes(self) -> [u8; 3] {
         [
             self.tokenizer.collation.number(),
@@ -97,7 +86,7 @@ pub struct TextQuery {
 }
 
 impl TextQuery {
-    /// Reads the last two arguments of [`SEARCH`]. All words have the weight 1.
+    /// Reads the last two arguments of [`TextSearch`](crate::expression::Function::TextSearch). All words have the weight 1.
     ///
     /// # Errors
     /// 1064 for malformed text, or text that exceeds a limit.
@@ -122,7 +111,7 @@ impl TextQuery {
         }
     }
 
-    /// The result of [`SEARCH`].
+    /// The result of [`TextSearch`](crate::expression::Function::TextSearch).
     pub fn encode(&self) -> Datum {
         let mut bytes = self.syntax.to_bytes().to_vec();
         bytes.put_block(self.text.as_bytes());
@@ -205,7 +194,7 @@ fn malformed() -> SqlError {
     SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to AGAINST")
 }
 
-/// The arguments of a call of [`SEARCH`], and its result.
+/// The arguments of a call of [`TextSearch`](crate::expression::Function::TextSearch), and its result.
 pub type Weighted = (Vec<Datum>, Datum);
 
 /// The searches of a running statement.
@@ -226,7 +215,7 @@ impl Searches {
         Searches { weighted: self.weighted.clone(), probes: self.probes, ..Searches::default() }
     }
 
-    /// The result of [`SEARCH`] for these arguments, if the executor has provided it.
+    /// The result of [`TextSearch`](crate::expression::Function::TextSearch) for these arguments, if the executor has provided it.
     pub fn find(&self, arguments: &[Datum]) -> Option<&Datum> {
         self.weighted.as_ref()?.iter().find(|(own, _)| own == arguments).map(|(_, result)| result)
     }

@@ -17,16 +17,14 @@ use crate::{
     expression::{
         function::{
             Argument::{self, Count, Json, Real, Text},
-            Call,
+            Body, Call, Definition, newer,
         },
         json::normal_text,
-        named_function::{Body, Form, NamedFunction},
     },
     types::SqlType,
     value::Datum,
 };
 
-type Names = &'static [&'static str];
 pub(super) type Outcome = Result<Datum, SqlError>;
 
 const DOUBLE: SqlType = SqlType::Double;
@@ -35,140 +33,131 @@ const TWO: &[Argument] = &[Text, Text];
 /// The radius of ST_Distance_Sphere, in meters.
 const EARTH_RADIUS: f64 = 6_370_986.0;
 
-const fn reader(names: Names, body: Body) -> NamedFunction {
-    NamedFunction::new(names, &[Text, Count, Text], GEOMETRY, body).least(1)
+const fn reader(body: Body) -> Definition {
+    newer(&[Text, Count, Text], GEOMETRY, body).least(1)
 }
 
-const fn builder(names: Names, body: Body) -> NamedFunction {
-    NamedFunction::new(names, ONE, GEOMETRY, body).repeats()
+const fn builder(body: Body) -> Definition {
+    newer(ONE, GEOMETRY, body).repeats(1)
 }
 
-const fn predicate(names: Names, body: Body) -> NamedFunction {
-    NamedFunction::new(names, TWO, SqlType::BIGINT, body)
+const fn predicate(body: Body) -> Definition {
+    newer(TWO, SqlType::BIGINT, body)
 }
 
-const fn coordinate(names: Names, body: Body) -> NamedFunction {
-    NamedFunction::new(names, ONE, DOUBLE, body)
+const fn coordinate(body: Body) -> Definition {
+    newer(ONE, DOUBLE, body)
 }
 
-pub(crate) static FUNCTIONS: &[NamedFunction] = &[
-    reader(&["st_geomfromtext", "st_geometryfromtext"], |call| from_text(call, 0)),
-    reader(&["st_pointfromtext"], |call| from_text(call, 1)),
-    reader(&["st_linefromtext", "st_linestringfromtext"], |call| from_text(call, 2)),
-    reader(&["st_polyfromtext", "st_polygonfromtext"], |call| from_text(call, 3)),
-    reader(&["st_mpointfromtext", "st_multipointfromtext"], |call| from_text(call, 4)),
-    reader(&["st_mlinefromtext", "st_multilinestringfromtext"], |call| from_text(call, 5)),
-    reader(&["st_mpolyfromtext", "st_multipolygonfromtext"], |call| from_text(call, 6)),
-    reader(&["st_geomcollfromtext", "st_geometrycollectionfromtext"], |call| from_text(call, 7)),
-    reader(&["st_geomfromwkb", "st_geometryfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 0)),
-    reader(&["st_pointfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 1)),
-    reader(&["st_linefromwkb", "st_linestringfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 2)),
-    reader(&["st_polyfromwkb", "st_polygonfromwkb"], |call| read(call, binary::parse(&call.bytes(0)), 3)),
-    reader(&["st_mpointfromwkb", "st_multipointfromwkb"], |call| {
-        read(call, binary::parse(&call.bytes(0)), 4)
-    }),
-    reader(&["st_mlinefromwkb", "st_multilinestringfromwkb"], |call| {
-        read(call, binary::parse(&call.bytes(0)), 5)
-    }),
-    reader(&["st_mpolyfromwkb", "st_multipolygonfromwkb"], |call| {
-        read(call, binary::parse(&call.bytes(0)), 6)
-    }),
-    reader(&["st_geomcollfromwkb", "st_geometrycollectionfromwkb"], |call| {
-        read(call, binary::parse(&call.bytes(0)), 7)
-    }),
-    NamedFunction::new(&["st_geomfromgeojson"], &[Json, Count, Count], GEOMETRY, from_geojson).least(1),
-    NamedFunction::new(&["st_astext", "st_aswkt"], TWO, SqlType::Text(u32::MAX), |call| {
-        Ok(Datum::Text(text::write(&written(call)?)))
-    })
-    .least(1),
-    NamedFunction::new(&["st_asbinary", "st_aswkb"], TWO, GEOMETRY, |call| {
-        let mut bytes = Vec::new();
-        binary::write(&written(call)?, &mut bytes);
-        Ok(Datum::Binary(bytes))
-    })
-    .least(1),
-    NamedFunction::new(&["st_asgeojson"], &[Text, Count, Count], SqlType::Json, to_geojson).least(1),
-    NamedFunction::new(&["point"], &[Real, Real], GEOMETRY, |call| {
-        planar(call, coord(call.float(0)?, call.float(1)?).map(|at| Point(at).into()))
-    }),
-    builder(&["linestring"], |call| {
-        let points = parts(call)?.into_iter().map(|part| Point::try_from(part).ok().map(|point| point.0));
-        planar(call, points.collect::<Option<_>>().and_then(line).map(Into::into))
-    }),
-    builder(&["polygon"], |call| {
-        let rings = parts(call)?.into_iter().map(|part| part.try_into().ok());
-        planar(call, rings.collect::<Option<_>>().and_then(polygon).map(Into::into))
-    }),
-    builder(&["multipoint"], |call| planar(call, collection(4, parts(call)?))),
-    builder(&["multilinestring"], |call| planar(call, collection(5, parts(call)?))),
-    builder(&["multipolygon"], |call| planar(call, collection(6, parts(call)?))),
-    builder(&["geometrycollection", "geomcollection"], |call| planar(call, collection(7, parts(call)?)))
-        .least(0),
-    coordinate(&["st_x"], |call| {
-        point(call).map(|(at, srid)| Datum::Double(if srid == WGS_84 { at.y() } else { at.x() }))
-    }),
-    coordinate(&["st_y"], |call| {
-        point(call).map(|(at, srid)| Datum::Double(if srid == WGS_84 { at.x() } else { at.y() }))
-    }),
-    coordinate(&["st_longitude"], |call| Ok(Datum::Double(geographic_point(call)?.x()))),
-    coordinate(&["st_latitude"], |call| Ok(Datum::Double(geographic_point(call)?.y()))),
-    NamedFunction::new(&["st_srid"], ONE, SqlType::BIGINT, |call| {
-        Ok(Datum::Int(shape(call, 0)?.srid.into()))
-    }),
-    NamedFunction::new(&["st_srid"], &[Text, Count], GEOMETRY, |call| {
-        stored(call, Shape { srid: check_srid(call.count(1)?.into())?, ..shape(call, 0)? })
-    })
-    .in_form(Form::TwoArguments),
-    NamedFunction::new(&["st_geometrytype"], ONE, SqlType::Varchar(20), |call| {
-        Ok(Datum::Text(type_name(&shape(call, 0)?)))
-    }),
-    NamedFunction::new(&["st_isempty"], ONE, SqlType::BIGINT, |call| Ok(shape(call, 0)?.is_empty().into())),
-    NamedFunction::new(&["st_isvalid"], ONE, SqlType::BIGINT, |call| {
-        Ok(measure::is_valid(&shape(call, 0)?, call.name())?.into())
-    }),
-    NamedFunction::new(&["st_length"], TWO, DOUBLE, |call| {
-        in_unit(call, 1, measure::length(&shape(call, 0)?))
-    })
-    .least(1),
-    coordinate(&["st_area"], |call| {
-        let shape = shape(call, 0)?;
-        Ok(number(Some(
-            measure::area(&shape).ok_or_else(|| wrong_type(call, "POLYGON/MULTIPOLYGON", &shape))?,
-        )))
-    }),
-    NamedFunction::new(&["st_centroid"], ONE, GEOMETRY, |call| {
-        derived(call, |of| Some(of.centroid()?.into()))
-    }),
-    NamedFunction::new(&["st_envelope"], ONE, GEOMETRY, |call| {
-        derived(call, |of| Some(of.bounding_rect().map_or_else(|| of.clone(), measure::envelope)))
-    }),
-    NamedFunction::new(&["st_makeenvelope"], TWO, GEOMETRY, |call| match parts(call)?[..] {
-        [Geometry::Point(a), Geometry::Point(b)] => planar(call, Some(measure::envelope(Rect::new(a, b)))),
-        _ => Err(call.wrong_arguments()),
-    }),
-    NamedFunction::new(&["st_distance"], &[Text; 3], DOUBLE, |call| {
-        in_unit(call, 2, pair(call)?.map(|(a, b)| measure::distance(&a, &b, call.name())).transpose()?)
-    })
-    .least(2),
-    NamedFunction::new(&["st_distance_sphere"], &[Text, Text, Real], DOUBLE, distance_on_sphere).least(2),
-    predicate(&["st_contains"], |call| test(call, measure::relates, Contains, false)),
-    predicate(&["st_within"], |call| test(call, measure::relates, Contains, true)),
-    predicate(&["st_intersects"], |call| test(call, measure::relates, Intersects, false)),
-    predicate(&["st_disjoint"], |call| disjoint(call, measure::relates)),
-    predicate(&["st_equals"], |call| test(call, measure::relates, Equals, false)),
-    predicate(&["st_touches"], |call| test(call, measure::relates, Touches, false)),
-    predicate(&["st_overlaps"], |call| test(call, measure::relates, Overlaps, false)),
-    predicate(&["st_crosses"], |call| test(call, measure::relates, Crosses, false)),
-    predicate(&["mbrcontains"], |call| test(call, measure::bounds_relate, Contains, false)),
-    predicate(&["mbrwithin"], |call| test(call, measure::bounds_relate, Contains, true)),
-    predicate(&["mbrintersects"], |call| test(call, measure::bounds_relate, Intersects, false)),
-    predicate(&["mbrdisjoint"], |call| disjoint(call, measure::bounds_relate)),
-    predicate(&["mbrcovers"], |call| test(call, measure::bounds_relate, Covers, false)),
-    predicate(&["mbrcoveredby"], |call| test(call, measure::bounds_relate, Covers, true)),
-    predicate(&["mbrequals"], |call| test(call, measure::bounds_relate, Equals, false)),
-    predicate(&["mbrtouches"], |call| of_bounds(call, Touches)),
-    predicate(&["mbroverlaps"], |call| of_bounds(call, Overlaps)),
-];
+pub(crate) const ST_GEOM_FROM_TEXT: Definition = reader(|call| from_text(call, 0));
+pub(crate) const ST_POINT_FROM_TEXT: Definition = reader(|call| from_text(call, 1));
+pub(crate) const ST_LINE_FROM_TEXT: Definition = reader(|call| from_text(call, 2));
+pub(crate) const ST_POLY_FROM_TEXT: Definition = reader(|call| from_text(call, 3));
+pub(crate) const ST_MULTI_POINT_FROM_TEXT: Definition = reader(|call| from_text(call, 4));
+pub(crate) const ST_MULTI_LINE_FROM_TEXT: Definition = reader(|call| from_text(call, 5));
+pub(crate) const ST_MULTI_POLY_FROM_TEXT: Definition = reader(|call| from_text(call, 6));
+pub(crate) const ST_GEOM_COLL_FROM_TEXT: Definition = reader(|call| from_text(call, 7));
+pub(crate) const ST_GEOM_FROM_WKB: Definition = reader(|call| read(call, binary::parse(&call.bytes(0)), 0));
+pub(crate) const ST_POINT_FROM_WKB: Definition = reader(|call| read(call, binary::parse(&call.bytes(0)), 1));
+pub(crate) const ST_LINE_FROM_WKB: Definition = reader(|call| read(call, binary::parse(&call.bytes(0)), 2));
+pub(crate) const ST_POLY_FROM_WKB: Definition = reader(|call| read(call, binary::parse(&call.bytes(0)), 3));
+pub(crate) const ST_MULTI_POINT_FROM_WKB: Definition =
+    reader(|call| read(call, binary::parse(&call.bytes(0)), 4));
+pub(crate) const ST_MULTI_LINE_FROM_WKB: Definition =
+    reader(|call| read(call, binary::parse(&call.bytes(0)), 5));
+pub(crate) const ST_MULTI_POLY_FROM_WKB: Definition =
+    reader(|call| read(call, binary::parse(&call.bytes(0)), 6));
+pub(crate) const ST_GEOM_COLL_FROM_WKB: Definition =
+    reader(|call| read(call, binary::parse(&call.bytes(0)), 7));
+pub(crate) const ST_GEOM_FROM_GEOJSON: Definition =
+    newer(&[Json, Count, Count], GEOMETRY, from_geojson).least(1);
+pub(crate) const ST_AS_TEXT: Definition =
+    newer(TWO, SqlType::Text(u32::MAX), |call| Ok(Datum::Text(text::write(&written(call)?)))).least(1);
+pub(crate) const ST_AS_BINARY: Definition = newer(TWO, GEOMETRY, |call| {
+    let mut bytes = Vec::new();
+    binary::write(&written(call)?, &mut bytes);
+    Ok(Datum::Binary(bytes))
+})
+.least(1);
+pub(crate) const ST_AS_GEOJSON: Definition = newer(&[Text, Count, Count], SqlType::Json, to_geojson).least(1);
+pub(crate) const POINT: Definition = newer(&[Real, Real], GEOMETRY, |call| {
+    planar(call, coord(call.float(0)?, call.float(1)?).map(|at| Point(at).into()))
+});
+pub(crate) const LINESTRING: Definition = builder(|call| {
+    let points = parts(call)?.into_iter().map(|part| Point::try_from(part).ok().map(|point| point.0));
+    planar(call, points.collect::<Option<_>>().and_then(line).map(Into::into))
+});
+pub(crate) const POLYGON: Definition = builder(|call| {
+    let rings = parts(call)?.into_iter().map(|part| part.try_into().ok());
+    planar(call, rings.collect::<Option<_>>().and_then(polygon).map(Into::into))
+});
+pub(crate) const MULTI_POINT: Definition = builder(|call| planar(call, collection(4, parts(call)?)));
+pub(crate) const MULTI_LINESTRING: Definition = builder(|call| planar(call, collection(5, parts(call)?)));
+pub(crate) const MULTI_POLYGON: Definition = builder(|call| planar(call, collection(6, parts(call)?)));
+pub(crate) const GEOMETRY_COLLECTION: Definition =
+    builder(|call| planar(call, collection(7, parts(call)?))).least(0);
+pub(crate) const ST_X: Definition = coordinate(|call| {
+    point(call).map(|(at, srid)| Datum::Double(if srid == WGS_84 { at.y() } else { at.x() }))
+});
+pub(crate) const ST_Y: Definition = coordinate(|call| {
+    point(call).map(|(at, srid)| Datum::Double(if srid == WGS_84 { at.x() } else { at.y() }))
+});
+pub(crate) const ST_LONGITUDE: Definition = coordinate(|call| Ok(Datum::Double(geographic_point(call)?.x())));
+pub(crate) const ST_LATITUDE: Definition = coordinate(|call| Ok(Datum::Double(geographic_point(call)?.y())));
+pub(crate) const ST_SRID: Definition =
+    newer(ONE, SqlType::BIGINT, |call| Ok(Datum::Int(shape(call, 0)?.srid.into())));
+pub(crate) const ST_SET_SRID: Definition = newer(&[Text, Count], GEOMETRY, |call| {
+    stored(call, Shape { srid: check_srid(call.count(1)?.into())?, ..shape(call, 0)? })
+});
+pub(crate) const ST_GEOMETRY_TYPE: Definition =
+    newer(ONE, SqlType::Varchar(20), |call| Ok(Datum::Text(type_name(&shape(call, 0)?))));
+pub(crate) const ST_IS_EMPTY: Definition =
+    newer(ONE, SqlType::BIGINT, |call| Ok(shape(call, 0)?.is_empty().into()));
+pub(crate) const ST_IS_VALID: Definition =
+    newer(ONE, SqlType::BIGINT, |call| Ok(measure::is_valid(&shape(call, 0)?, call.name())?.into()));
+pub(crate) const ST_LENGTH: Definition =
+    newer(TWO, DOUBLE, |call| in_unit(call, 1, measure::length(&shape(call, 0)?))).least(1);
+pub(crate) const ST_AREA: Definition = coordinate(|call| {
+    let shape = shape(call, 0)?;
+    Ok(number(Some(measure::area(&shape).ok_or_else(|| wrong_type(call, "POLYGON/MULTIPOLYGON", &shape))?)))
+});
+pub(crate) const ST_CENTROID: Definition =
+    newer(ONE, GEOMETRY, |call| derived(call, |of| Some(of.centroid()?.into())));
+pub(crate) const ST_ENVELOPE: Definition = newer(ONE, GEOMETRY, |call| {
+    derived(call, |of| Some(of.bounding_rect().map_or_else(|| of.clone(), measure::envelope)))
+});
+pub(crate) const ST_MAKE_ENVELOPE: Definition = newer(TWO, GEOMETRY, |call| match parts(call)?[..] {
+    [Geometry::Point(a), Geometry::Point(b)] => planar(call, Some(measure::envelope(Rect::new(a, b)))),
+    _ => Err(call.wrong_arguments()),
+});
+pub(crate) const ST_DISTANCE: Definition = newer(&[Text; 3], DOUBLE, |call| {
+    in_unit(call, 2, pair(call)?.map(|(a, b)| measure::distance(&a, &b, call.name())).transpose()?)
+})
+.least(2);
+pub(crate) const ST_DISTANCE_SPHERE: Definition =
+    newer(&[Text, Text, Real], DOUBLE, distance_on_sphere).least(2);
+pub(crate) const ST_CONTAINS: Definition = predicate(|call| test(call, measure::relates, Contains, false));
+pub(crate) const ST_WITHIN: Definition = predicate(|call| test(call, measure::relates, Contains, true));
+pub(crate) const ST_INTERSECTS: Definition =
+    predicate(|call| test(call, measure::relates, Intersects, false));
+pub(crate) const ST_DISJOINT: Definition = predicate(|call| disjoint(call, measure::relates));
+pub(crate) const ST_EQUALS: Definition = predicate(|call| test(call, measure::relates, Equals, false));
+pub(crate) const ST_TOUCHES: Definition = predicate(|call| test(call, measure::relates, Touches, false));
+pub(crate) const ST_OVERLAPS: Definition = predicate(|call| test(call, measure::relates, Overlaps, false));
+pub(crate) const ST_CROSSES: Definition = predicate(|call| test(call, measure::relates, Crosses, false));
+pub(crate) const MBR_CONTAINS: Definition =
+    predicate(|call| test(call, measure::bounds_relate, Contains, false));
+pub(crate) const MBR_WITHIN: Definition =
+    predicate(|call| test(call, measure::bounds_relate, Contains, true));
+pub(crate) const MBR_INTERSECTS: Definition =
+    predicate(|call| test(call, measure::bounds_relate, Intersects, false));
+pub(crate) const MBR_DISJOINT: Definition = predicate(|call| disjoint(call, measure::bounds_relate));
+pub(crate) const MBR_COVERS: Definition = predicate(|call| test(call, measure::bounds_relate, Covers, false));
+pub(crate) const MBR_COVERED_BY: Definition =
+    predicate(|call| test(call, measure::bounds_relate, Covers, true));
+pub(crate) const MBR_EQUALS: Definition = predicate(|call| test(call, measure::bounds_relate, Equals, false));
+pub(crate) const MBR_TOUCHES: Definition = predicate(|call| of_bounds(call, Touches));
+pub(crate) const MBR_OVERLAPS: Definition = predicate(|call| of_bounds(call, Overlaps));
 
 /// Units of length, in meters.
 const UNITS: [(&str, f64); 12] = [

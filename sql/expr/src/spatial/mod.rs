@@ -4,19 +4,18 @@
 //! first, although text and binary forms have the latitude first.
 
 mod binary;
-mod functions;
+pub(crate) mod functions;
 mod geojson;
 mod measure;
-mod parts;
+pub(crate) mod parts;
 mod text;
-mod transform;
+pub(crate) mod transform;
 
 use geo::{Coord, CoordsIter, Geometry, LineString, MapCoordsInPlace, Polygon};
 use twofold_proto::catalog::{Column, GeometryType};
 
 use crate::{
     error::{SqlError, codes},
-    expression::named_function::NamedFunction,
     types::SqlType,
 };
 
@@ -35,10 +34,6 @@ const DEPTH_MAX: usize = 32;
 struct Shape {
     srid: u32,
     geometry: Geometry,
-}
-
-pub(crate) fn functions() -> impl Iterator<Item = &'static NamedFunction> {
-    [functions::FUNCTIONS, parts::FUNCTIONS, transform::FUNCTIONS].into_iter().flatten()
 }
 
 /// Checks that a spatial reference system is known.

@@ -8,12 +8,9 @@ use super::{
     kind_of, members, rings,
 };
 use crate::{
-    expression::{
-        function::{
-            Argument::{Count, Text},
-            Call,
-        },
-        named_function::NamedFunction,
+    expression::function::{
+        Argument::{Count, Text},
+        Call, Definition, newer,
     },
     types::SqlType,
     value::Datum,
@@ -35,29 +32,26 @@ const RINGS: Parts = |of| {
 const HOLES: Parts = |of| Some(RINGS(of)?.split_off(1));
 const MEMBERS: Parts = |of| (kind_of(of) > 3).then(|| members(of));
 
-pub(super) static FUNCTIONS: &[NamedFunction] = &[
-    NamedFunction::new(&["st_startpoint"], &[Text], GEOMETRY, |call| nth(call, POINTS)),
-    NamedFunction::new(&["st_endpoint"], &[Text], GEOMETRY, |call| {
-        nth(call, |of| Some(vec![POINTS(of)?.pop()?]))
-    }),
-    NamedFunction::new(&["st_pointn"], &[Text, Count], GEOMETRY, |call| nth(call, POINTS)),
-    NamedFunction::new(&["st_exteriorring"], &[Text], GEOMETRY, |call| nth(call, RINGS)),
-    NamedFunction::new(&["st_interiorringn"], &[Text, Count], GEOMETRY, |call| nth(call, HOLES)),
-    NamedFunction::new(&["st_geometryn"], &[Text, Count], GEOMETRY, |call| nth(call, MEMBERS)),
-    NamedFunction::new(&["st_numpoints"], &[Text], SqlType::BIGINT, |call| count(call, POINTS)),
-    NamedFunction::new(&["st_numinteriorrings", "st_numinteriorring"], &[Text], SqlType::BIGINT, |call| {
-        count(call, HOLES)
-    }),
-    NamedFunction::new(&["st_numgeometries"], &[Text], SqlType::BIGINT, |call| count(call, MEMBERS)),
-    NamedFunction::new(&["st_isclosed"], &[Text], SqlType::BIGINT, |call| match shape(call, 0)?.geometry {
+pub(crate) const ST_START_POINT: Definition = newer(&[Text], GEOMETRY, |call| nth(call, POINTS));
+pub(crate) const ST_END_POINT: Definition =
+    newer(&[Text], GEOMETRY, |call| nth(call, |of| Some(vec![POINTS(of)?.pop()?])));
+pub(crate) const ST_POINT_N: Definition = newer(&[Text, Count], GEOMETRY, |call| nth(call, POINTS));
+pub(crate) const ST_EXTERIOR_RING: Definition = newer(&[Text], GEOMETRY, |call| nth(call, RINGS));
+pub(crate) const ST_INTERIOR_RING_N: Definition = newer(&[Text, Count], GEOMETRY, |call| nth(call, HOLES));
+pub(crate) const ST_GEOMETRY_N: Definition = newer(&[Text, Count], GEOMETRY, |call| nth(call, MEMBERS));
+pub(crate) const ST_NUM_POINTS: Definition = newer(&[Text], SqlType::BIGINT, |call| count(call, POINTS));
+pub(crate) const ST_NUM_INTERIOR_RINGS: Definition =
+    newer(&[Text], SqlType::BIGINT, |call| count(call, HOLES));
+pub(crate) const ST_NUM_GEOMETRIES: Definition = newer(&[Text], SqlType::BIGINT, |call| count(call, MEMBERS));
+pub(crate) const ST_IS_CLOSED: Definition =
+    newer(&[Text], SqlType::BIGINT, |call| match shape(call, 0)?.geometry {
         Geometry::LineString(line) => Ok(line.is_closed().into()),
         Geometry::MultiLineString(lines) => Ok(lines.is_closed().into()),
         _ => Ok(Datum::Null),
-    }),
-    NamedFunction::new(&["st_dimension"], &[Text], SqlType::BIGINT, |call| {
-        Ok(dimension(&shape(call, 0)?.geometry).map_or(Datum::Null, Datum::Int))
-    }),
-];
+    });
+pub(crate) const ST_DIMENSION: Definition = newer(&[Text], SqlType::BIGINT, |call| {
+    Ok(dimension(&shape(call, 0)?.geometry).map_or(Datum::Null, Datum::Int))
+});
 
 fn dimension(geometry: &Geometry) -> Option<i64> {
     match kind_of(geometry) {

@@ -11,12 +11,9 @@ use super::{
     swap_axes,
 };
 use crate::{
-    expression::{
-        function::{
-            Argument::{Any, Count, Real, Text},
-            Call,
-        },
-        named_function::{Form, NamedFunction},
+    expression::function::{
+        Argument::{Count, Real, Text},
+        Call, Definition, newer,
     },
     types::SqlType,
     value::Datum,
@@ -25,37 +22,28 @@ use crate::{
 const GEOHASH_DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 const GEOHASH_LENGTH_MAX: u32 = 100;
 
-pub(super) static FUNCTIONS: &[NamedFunction] = &[
-    NamedFunction::new(&["st_x"], &[Text, Real], GEOMETRY, |call| {
-        set_coordinate(call, point(call)?.1 != WGS_84)
-    })
-    .in_form(Form::TwoArguments),
-    NamedFunction::new(&["st_y"], &[Text, Real], GEOMETRY, |call| {
-        set_coordinate(call, point(call)?.1 == WGS_84)
-    })
-    .in_form(Form::TwoArguments),
-    NamedFunction::new(&["st_longitude"], &[Text, Real], GEOMETRY, |call| {
-        geographic_point(call).and_then(|_| set_coordinate(call, true))
-    })
-    .in_form(Form::TwoArguments),
-    NamedFunction::new(&["st_latitude"], &[Text, Real], GEOMETRY, |call| {
-        geographic_point(call).and_then(|_| set_coordinate(call, false))
-    })
-    .in_form(Form::TwoArguments),
-    NamedFunction::new(&["st_swapxy"], &[Text], GEOMETRY, |call| {
-        let mut shape = shape(call, 0)?;
-        swap_axes(&mut shape.geometry);
-        stored(call, shape)
-    }),
-    NamedFunction::new(&["st_transform"], &[Text, Count], GEOMETRY, transform),
-    NamedFunction::new(&["st_geohash"], &[Real, Real, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
+pub(crate) const ST_SET_X: Definition =
+    newer(&[Text, Real], GEOMETRY, |call| set_coordinate(call, point(call)?.1 != WGS_84));
+pub(crate) const ST_SET_Y: Definition =
+    newer(&[Text, Real], GEOMETRY, |call| set_coordinate(call, point(call)?.1 == WGS_84));
+pub(crate) const ST_SET_LONGITUDE: Definition =
+    newer(&[Text, Real], GEOMETRY, |call| geographic_point(call).and_then(|_| set_coordinate(call, true)));
+pub(crate) const ST_SET_LATITUDE: Definition =
+    newer(&[Text, Real], GEOMETRY, |call| geographic_point(call).and_then(|_| set_coordinate(call, false)));
+pub(crate) const ST_SWAP_XY: Definition = newer(&[Text], GEOMETRY, |call| {
+    let mut shape = shape(call, 0)?;
+    swap_axes(&mut shape.geometry);
+    stored(call, shape)
+});
+pub(crate) const ST_TRANSFORM: Definition = newer(&[Text, Count], GEOMETRY, transform);
+pub(crate) const ST_GEOHASH: Definition =
+    newer(&[Real, Real, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
         geohash(call, Coord { x: call.float(0)?, y: call.float(1)? }, call.count(2)?)
-    }),
-    NamedFunction::new(&["st_geohash"], &[Any, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
+    });
+pub(crate) const ST_GEOHASH_OF: Definition =
+    newer(&[Text, Count], SqlType::Varchar(GEOHASH_LENGTH_MAX), |call| {
         geohash(call, point(call)?.0.0, call.count(1)?)
-    })
-    .in_form(Form::TwoArguments),
-];
+    });
 
 /// `is_first` refers to the stored order, in which the longitude is first.
 fn set_coordinate(call: &Call<'_>, is_first: bool) -> Outcome {

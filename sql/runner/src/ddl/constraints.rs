@@ -27,7 +27,10 @@ use twofold_proto::{
     operation::Operation,
 };
 use twofold_sql_accounts::name::{TableName, quoted};
-use twofold_sql_bind::definitions::constraint::{self, Declaration, Scope, published};
+use twofold_sql_bind::{
+    definitions::constraint::{self, Declaration, Scope},
+    table::published,
+};
 
 use crate::{
     Severity, Stop,

@@ -6,7 +6,6 @@ use std::{
     sync::LazyLock,
 };
 
-use twofold_expr::expression::named_function::NamedFunction;
 use twofold_proto::random::Random;
 
 /// Alternatives by symbol.
@@ -29,11 +28,6 @@ fn calls() -> Vec<String> {
         let counts = (least..=most.min(least + 2))
             .filter(|_| !function.is_internal() && name.starts_with(char::is_alphabetic));
         calls.extend(counts.map(|count| call(name, count)));
-    }
-    for function in
-        NamedFunction::all().filter(|function| NamedFunction::find(function.name()) == Some(function))
-    {
-        calls.extend((1..=3).find(|count| function.takes(*count)).map(|count| call(function.name(), count)));
     }
     calls
 }

@@ -15,8 +15,6 @@ use crate::{
 /// A call of a function. Programs come from clients, so a value can have any type, whatever the function's declaration says.
 pub(crate) struct Call<'c> {
     pub function: Function,
-    /// The name of the function, if it is a [named one](crate::expression::named_function).
-    pub named: Option<&'static str>,
     pub values: &'c [Datum],
     pub context: &'c Context<'c>,
 }
@@ -24,7 +22,7 @@ pub(crate) struct Call<'c> {
 impl<'c> Call<'c> {
     /// The function's name in messages.
     pub fn name(&self) -> &'static str {
-        self.named.unwrap_or_else(|| self.function.name())
+        self.function.name()
     }
 
     pub fn bytes(&self, index: usize) -> Cow<'c, [u8]> {

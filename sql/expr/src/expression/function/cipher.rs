@@ -13,24 +13,16 @@ use crate::{
     error::{SqlError, codes},
     expression::{
         Level,
-        named_function::{BYTES, NamedFunction},
+        function::{BYTES, Definition, newer},
         string::check_length,
     },
     value::Datum,
 };
 
-/// AES_ENCRYPT with a position in [`ENCRYPTION_MODES`] as its first argument.
-pub static ENCRYPT_IN_MODE: &NamedFunction =
-    &NamedFunction::internal(&["aes_encrypt"], &[Argument::Any; 3], BYTES, |call| {
-        in_mode(call, Direction::Encrypt)
-    })
-    .repeats();
-/// Likewise for AES_DECRYPT.
-pub static DECRYPT_IN_MODE: &NamedFunction =
-    &NamedFunction::internal(&["aes_decrypt"], &[Argument::Any; 3], BYTES, |call| {
-        in_mode(call, Direction::Decrypt)
-    })
-    .repeats();
+pub(crate) const ENCRYPT_IN_MODE: Definition =
+    newer(&[Argument::Any; 3], BYTES, |call| in_mode(call, Direction::Encrypt)).repeats(1);
+pub(crate) const DECRYPT_IN_MODE: Definition =
+    newer(&[Argument::Any; 3], BYTES, |call| in_mode(call, Direction::Decrypt)).repeats(1);
 
 const BLOCK: usize = 16;
 type Block = [u8; BLOCK];

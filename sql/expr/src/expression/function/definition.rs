@@ -56,7 +56,7 @@ pub enum Strings {
 
 /// The type of a function's result.
 #[derive(Clone, Copy)]
-pub(super) enum Returns {
+pub(crate) enum Returns {
     Type(SqlType),
     /// 0 or 1.
     Truth,
@@ -69,7 +69,7 @@ pub(super) enum Returns {
 
 /// The arguments that make the result NULL, without a call of the body.
 #[derive(Clone, Copy)]
-pub(super) enum Nulls {
+pub(crate) enum Nulls {
     Any,
     First,
     Handled,
@@ -101,10 +101,10 @@ pub(crate) enum Size {
     JsonPart,
 }
 
-type Body = fn(&Call<'_>) -> Result<Datum, SqlError>;
+pub(crate) type Body = fn(&Call<'_>) -> Result<Datum, SqlError>;
 
 /// Everything that is known about a function, apart from its names.
-pub(super) struct Definition {
+pub(crate) struct Definition {
     pub body: Body,
     pub least: usize,
     pub most: usize,
@@ -117,6 +117,8 @@ pub(super) struct Definition {
     pub compares: bool,
     pub is_volatile: bool,
     pub pushdown: Option<Size>,
+    /// See [`Function::is_newer`].
+    pub is_newer: bool,
 }
 
 /// A deterministic function with one of each argument. It is NULL if any of them is, and runs on API nodes only.
@@ -133,8 +135,17 @@ pub(super) const fn define(body: Body, arguments: &'static [Argument], returns: 
         compares: false,
         is_volatile: false,
         pushdown: None,
+        is_newer: false,
     }
 }
+
+/// Like [`define`], for a [newer](Function::is_newer) function. Its result has a fixed type.
+pub(crate) const fn newer(arguments: &'static [Argument], returns: SqlType, body: Body) -> Definition {
+    Definition { is_newer: true, ..define(body, arguments, Returns::Type(returns)) }
+}
+
+/// The type of a binary result without a useful bound.
+pub(crate) const BYTES: SqlType = SqlType::Blob(0xff_ffff);
 
 impl Definition {
     /// The arguments after the first `least` can be omitted.
@@ -171,7 +182,7 @@ impl Definition {
 }
 
 /// A call whose result type is wanted.
-pub(in crate::expression) struct Typed<'t> {
+pub(crate) struct Typed<'t> {
     pub function: Function,
     pub types: &'t [SqlType],
     /// May be shorter than `types`.

@@ -15,11 +15,15 @@ mod search;
 mod str_to_date;
 mod table;
 mod text;
+mod units;
 mod uuid;
 mod zone;
 
 pub(super) use self::definition::Typed;
-pub(crate) use self::{call::Call, definition::Size};
+pub(crate) use self::{
+    call::Call,
+    definition::{BYTES, Body, Definition, Nulls, Size, newer},
+};
 pub use self::{
     definition::{Argument, Strings},
     random::{Generators, Host},
@@ -27,8 +31,8 @@ pub use self::{
     zone::Repeated,
 };
 use super::{Context, evaluate::alternative, tree::Expr};
-use crate::{error::SqlError, types::SqlType, value::Datum};
-use definition::{Nulls, Returns};
+use crate::{error::SqlError, spatial::GEOMETRY, types::SqlType, value::Datum};
+use definition::Returns;
 
 impl Function {
     /// What it expects of the argument at `index`.
@@ -52,6 +56,28 @@ impl Function {
         let definition = self.definition();
         (definition.least..=definition.most).contains(&count)
             && (count - definition.least).is_multiple_of(definition.cycle)
+    }
+
+    /// Whether users may have had a stored function of its name before it existed. Theirs then takes precedence, and programs encode its
+    /// calls like those of a stored function.
+    pub fn is_newer(self) -> bool {
+        self.definition().is_newer
+    }
+
+    /// The function that SQL means by this one's name with so many arguments. With a second argument, ST_SRID and others are
+    /// different functions.
+    pub fn overload(self, arguments: usize) -> Function {
+        Function::find(self.name(), true).filter(|_| arguments == 2 && self.is_newer()).unwrap_or(self)
+    }
+
+    /// Its result type, unless that depends on the arguments.
+    pub fn fixed_type(self) -> Option<SqlType> {
+        if let Returns::Type(sql_type) = self.definition().returns { Some(sql_type) } else { None }
+    }
+
+    /// Whether it returns a spatial value.
+    pub fn returns_geometry(self) -> bool {
+        self.is_newer() && self.fixed_type() == Some(GEOMETRY) && self != Function::StAsBinary
     }
 
     /// Whether it compares its arguments with each other.
@@ -119,7 +145,7 @@ impl Function {
         if values.iter().enumerate().any(|(index, value)| value.is_null() && is_required(index)) {
             return Ok(Datum::Null);
         }
-        (definition.body)(&Call { function: self, named: None, values, context })
+        (definition.body)(&Call { function: self, values, context })
     }
 }
 

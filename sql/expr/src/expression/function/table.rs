@@ -1,6 +1,7 @@
 //! The declaration of every function: its names, body, arguments and result, and whether data nodes evaluate it.
 //!
-//! SQL cannot call an `internal` function by its name. The binder calls it for other syntax, or with arguments of its own.
+//! SQL cannot call an `internal` function by its name. The binder calls it for other syntax, with arguments of its own, or as an
+//! [overload](Function::overload).
 //! Programs identify a function by its first name, which must therefore never change.
 
 use super::{
@@ -11,17 +12,19 @@ use super::{
     definition::{
         Definition, Nulls,
         Returns::{self, By, Truth, Type},
-        define,
+        define, newer,
     },
-    hash, math, network, random, regexp, search, str_to_date, text, uuid, zone,
+    hash, math, network, random, regexp, search, str_to_date, text, units, uuid, zone,
 };
 use crate::{
     charset::Charset,
     expression::{
-        json, numeric, stored_call, string, time,
+        convert, declaration, json, numeric, stored_call, string, time,
         typing::{characters, second_digits},
-        user_lock, variable,
+        user_lock, variable, vector, xml,
     },
+    search as full_text,
+    spatial::{functions as st, parts, transform},
     types::SqlType,
     value::Datum,
 };
@@ -40,7 +43,7 @@ macro_rules! functions {
         /// A function.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Function {
-            $($(#[$doc])* $name,)*
+            $($(#[$doc])* #[doc = ""] #[doc = concat!("Names:", $(" `", $text, "`"),+)] $name,)*
         }
 
         static DEFINITIONS: &[Definition] = &[$($definition),*];
@@ -577,4 +580,123 @@ functions! {
     JsonMergePreserve = "json_merge_preserve" | "json_merge" => define(json::modify::merge_preserve, &[Json, Json], JSON).repeats(1);
     /// Applies merge patches.
     JsonMergePatch = "json_merge_patch" => define(json::modify::merge_patch, &[Json, Json], JSON).repeats(1).nulls(Nulls::Handled);
+
+    ExtractValue = "extractvalue" => newer(&[Text; 2], SqlType::Text(u32::MAX), xml::extract_value);
+    FormatBytes = "format_bytes" => newer(&[Real], SqlType::Varchar(13), units::format_bytes);
+    FormatPicoTime = "format_pico_time" => newer(&[Real], SqlType::Varchar(13), units::format_pico_time);
+    JsonSchemaValid = "json_schema_valid" => newer(&[Json; 2], SqlType::BIGINT, json::schema::is_valid);
+    StGeomFromText = "st_geomfromtext" | "st_geometryfromtext" => st::ST_GEOM_FROM_TEXT;
+    StPointFromText = "st_pointfromtext" => st::ST_POINT_FROM_TEXT;
+    StLineFromText = "st_linefromtext" | "st_linestringfromtext" => st::ST_LINE_FROM_TEXT;
+    StPolyFromText = "st_polyfromtext" | "st_polygonfromtext" => st::ST_POLY_FROM_TEXT;
+    StMultiPointFromText = "st_mpointfromtext" | "st_multipointfromtext" => st::ST_MULTI_POINT_FROM_TEXT;
+    StMultiLineFromText = "st_mlinefromtext" | "st_multilinestringfromtext" => st::ST_MULTI_LINE_FROM_TEXT;
+    StMultiPolyFromText = "st_mpolyfromtext" | "st_multipolygonfromtext" => st::ST_MULTI_POLY_FROM_TEXT;
+    StGeomCollFromText = "st_geomcollfromtext" | "st_geometrycollectionfromtext" => st::ST_GEOM_COLL_FROM_TEXT;
+    StGeomFromWkb = "st_geomfromwkb" | "st_geometryfromwkb" => st::ST_GEOM_FROM_WKB;
+    StPointFromWkb = "st_pointfromwkb" => st::ST_POINT_FROM_WKB;
+    StLineFromWkb = "st_linefromwkb" | "st_linestringfromwkb" => st::ST_LINE_FROM_WKB;
+    StPolyFromWkb = "st_polyfromwkb" | "st_polygonfromwkb" => st::ST_POLY_FROM_WKB;
+    StMultiPointFromWkb = "st_mpointfromwkb" | "st_multipointfromwkb" => st::ST_MULTI_POINT_FROM_WKB;
+    StMultiLineFromWkb = "st_mlinefromwkb" | "st_multilinestringfromwkb" => st::ST_MULTI_LINE_FROM_WKB;
+    StMultiPolyFromWkb = "st_mpolyfromwkb" | "st_multipolygonfromwkb" => st::ST_MULTI_POLY_FROM_WKB;
+    StGeomCollFromWkb = "st_geomcollfromwkb" | "st_geometrycollectionfromwkb" => st::ST_GEOM_COLL_FROM_WKB;
+    StGeomFromGeojson = "st_geomfromgeojson" => st::ST_GEOM_FROM_GEOJSON;
+    StAsText = "st_astext" | "st_aswkt" => st::ST_AS_TEXT;
+    StAsBinary = "st_asbinary" | "st_aswkb" => st::ST_AS_BINARY;
+    StAsGeojson = "st_asgeojson" => st::ST_AS_GEOJSON;
+    Point = "point" => st::POINT;
+    Linestring = "linestring" => st::LINESTRING;
+    Polygon = "polygon" => st::POLYGON;
+    MultiPoint = "multipoint" => st::MULTI_POINT;
+    MultiLinestring = "multilinestring" => st::MULTI_LINESTRING;
+    MultiPolygon = "multipolygon" => st::MULTI_POLYGON;
+    GeometryCollection = "geometrycollection" | "geomcollection" => st::GEOMETRY_COLLECTION;
+    StX = "st_x" => st::ST_X;
+    StY = "st_y" => st::ST_Y;
+    StLongitude = "st_longitude" => st::ST_LONGITUDE;
+    StLatitude = "st_latitude" => st::ST_LATITUDE;
+    StSrid = "st_srid" => st::ST_SRID;
+    StSetSrid = internal "st_srid" => st::ST_SET_SRID;
+    StGeometryType = "st_geometrytype" => st::ST_GEOMETRY_TYPE;
+    StIsEmpty = "st_isempty" => st::ST_IS_EMPTY;
+    StIsValid = "st_isvalid" => st::ST_IS_VALID;
+    StLength = "st_length" => st::ST_LENGTH;
+    StArea = "st_area" => st::ST_AREA;
+    StCentroid = "st_centroid" => st::ST_CENTROID;
+    StEnvelope = "st_envelope" => st::ST_ENVELOPE;
+    StMakeEnvelope = "st_makeenvelope" => st::ST_MAKE_ENVELOPE;
+    StDistance = "st_distance" => st::ST_DISTANCE;
+    StDistanceSphere = "st_distance_sphere" => st::ST_DISTANCE_SPHERE;
+    StContains = "st_contains" => st::ST_CONTAINS;
+    StWithin = "st_within" => st::ST_WITHIN;
+    StIntersects = "st_intersects" => st::ST_INTERSECTS;
+    StDisjoint = "st_disjoint" => st::ST_DISJOINT;
+    StEquals = "st_equals" => st::ST_EQUALS;
+    StTouches = "st_touches" => st::ST_TOUCHES;
+    StOverlaps = "st_overlaps" => st::ST_OVERLAPS;
+    StCrosses = "st_crosses" => st::ST_CROSSES;
+    MbrContains = "mbrcontains" => st::MBR_CONTAINS;
+    MbrWithin = "mbrwithin" => st::MBR_WITHIN;
+    MbrIntersects = "mbrintersects" => st::MBR_INTERSECTS;
+    MbrDisjoint = "mbrdisjoint" => st::MBR_DISJOINT;
+    MbrCovers = "mbrcovers" => st::MBR_COVERS;
+    MbrCoveredBy = "mbrcoveredby" => st::MBR_COVERED_BY;
+    MbrEquals = "mbrequals" => st::MBR_EQUALS;
+    MbrTouches = "mbrtouches" => st::MBR_TOUCHES;
+    MbrOverlaps = "mbroverlaps" => st::MBR_OVERLAPS;
+    StStartPoint = "st_startpoint" => parts::ST_START_POINT;
+    StEndPoint = "st_endpoint" => parts::ST_END_POINT;
+    StPointN = "st_pointn" => parts::ST_POINT_N;
+    StExteriorRing = "st_exteriorring" => parts::ST_EXTERIOR_RING;
+    StInteriorRingN = "st_interiorringn" => parts::ST_INTERIOR_RING_N;
+    StGeometryN = "st_geometryn" => parts::ST_GEOMETRY_N;
+    StNumPoints = "st_numpoints" => parts::ST_NUM_POINTS;
+    StNumInteriorRings = "st_numinteriorrings" | "st_numinteriorring" => parts::ST_NUM_INTERIOR_RINGS;
+    StNumGeometries = "st_numgeometries" => parts::ST_NUM_GEOMETRIES;
+    StIsClosed = "st_isclosed" => parts::ST_IS_CLOSED;
+    StDimension = "st_dimension" => parts::ST_DIMENSION;
+    StSetX = internal "st_x" => transform::ST_SET_X;
+    StSetY = internal "st_y" => transform::ST_SET_Y;
+    StSetLongitude = internal "st_longitude" => transform::ST_SET_LONGITUDE;
+    StSetLatitude = internal "st_latitude" => transform::ST_SET_LATITUDE;
+    StSwapXy = "st_swapxy" => transform::ST_SWAP_XY;
+    StTransform = "st_transform" => transform::ST_TRANSFORM;
+    StGeohash = "st_geohash" => transform::ST_GEOHASH;
+    StGeohashOf = internal "st_geohash" => transform::ST_GEOHASH_OF;
+    StringToVector = "string_to_vector" | "to_vector" | "vec_fromtext" => vector::STRING_TO_VECTOR;
+    VectorToString = "vector_to_string" | "from_vector" => vector::VECTOR_TO_STRING;
+    VecToText = "vec_totext" => vector::VEC_TO_TEXT;
+    VectorDim = "vector_dim" => vector::VECTOR_DIM;
+    Distance = "distance" | "vector_distance" => vector::DISTANCE;
+    VecDistanceEuclidean = "vec_distance_euclidean" => vector::VEC_DISTANCE_EUCLIDEAN;
+    VecDistanceCosine = "vec_distance_cosine" => vector::VEC_DISTANCE_COSINE;
+    Dot = internal "dot" => vector::DOT;
+    /// The functions of a value and the members of its type.
+    EnumPosition = internal "enum position" => declaration::ENUM_POSITION;
+    SetBits = internal "set bits" => declaration::SET_BITS;
+    /// The function of a value and a declared type, for [`Expr::as_column`](crate::expression::tree::Expr::as_column).
+    ColumnValue = internal "column value" => declaration::COLUMN_VALUE;
+    JsonInteger = internal "json_integer" => convert::JSON_INTEGER;
+    /// AES_ENCRYPT with a position in `ENCRYPTION_MODES` as its first argument.
+    AesEncryptInMode = internal "aes_encrypt" => cipher::ENCRYPT_IN_MODE;
+    /// Likewise for AES_DECRYPT.
+    AesDecryptInMode = internal "aes_decrypt" => cipher::DECRYPT_IN_MODE;
+    /// The text of one element, which JSON_ARRAYAGG joins with others.
+    JsonElement = internal "json element" => json::create::ELEMENT;
+    /// The function of a document and the text of a type. It computes the column.
+    Elements = internal "elements" => json::elements::ELEMENTS;
+    /// Likewise for the values that a condition looks for. It returns NULL if the index cannot find them.
+    WantedElements = internal "wanted elements" => json::elements::WANTED_ELEMENTS;
+    /// Whether the column has the wanted elements: all of them if the third argument is true, and otherwise any.
+    HasElements = internal "has elements" => json::elements::HAS_ELEMENTS;
+    /// The function of a document and whether a TIME is wanted instead of a date. It passes the document on, unless that holds the
+    /// other of the two or a binary string.
+    JsonTemporal = internal "json temporal" => json::inspect::TEMPORAL;
+    /// The function of a table ID, an index ID, a [`Syntax`](crate::search::Syntax) and the text.
+    TextSearch = internal "search" => full_text::SEARCH;
+    /// The function of a result of [`Function::TextSearch`] and the columns.
+    Match = internal "match" => full_text::MATCH;
+    /// The function of a [`Syntax`](crate::search::Syntax), the text of a search, and the text of the rows that it finds.
+    ExpandedSearch = internal "expanded" => full_text::EXPANDED;
 }

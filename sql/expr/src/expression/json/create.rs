@@ -13,8 +13,7 @@ use crate::{
     error::{SqlError, codes},
     expression::{
         Function,
-        function::{Argument, Call},
-        named_function::NamedFunction,
+        function::{Argument, Call, Definition, Nulls, newer},
         string::check_length,
     },
     kind::Kind,
@@ -22,10 +21,8 @@ use crate::{
     value::Datum,
 };
 
-/// The text of one element, which JSON_ARRAYAGG joins with others.
-pub static ELEMENT: &NamedFunction =
-    &NamedFunction::internal(&["json element"], &[Argument::Any], SqlType::Text(u32::MAX), element)
-        .handles_nulls();
+pub(crate) const ELEMENT: Definition =
+    newer(&[Argument::Any], SqlType::Text(u32::MAX), element).nulls(Nulls::Handled);
 
 /// Parses a string. The other arguments are the number of the argument and the function that it is meant for.
 ///

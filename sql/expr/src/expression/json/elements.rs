@@ -12,36 +12,28 @@ use super::{arguments::Arguments, document::Json};
 use crate::{
     error::{SqlError, codes},
     expression::{
-        Context,
+        Context, Function,
         cast::cast,
-        function::{Argument, Call},
-        named_function::{BYTES, NamedFunction},
+        function::{Argument, BYTES, Call, Definition, Nulls, Size, newer},
         tree::Expr,
     },
     types::SqlType,
     value::Datum,
 };
 
-/// The function of a document and the text of a type. It computes the column.
-pub static ELEMENTS: &NamedFunction =
-    &NamedFunction::internal(&["elements"], &[Argument::Any; 2], BYTES, of_document);
-/// Likewise for the values that a condition looks for. It returns NULL if the index cannot find them.
-pub static WANTED_ELEMENTS: &NamedFunction =
-    &NamedFunction::internal(&["wanted elements"], &[Argument::Any; 2], BYTES, wanted);
-/// Whether the column has the wanted elements: all of them if the third argument is true, and otherwise any.
-pub static HAS_ELEMENTS: &NamedFunction =
-    &NamedFunction::internal(&["has elements"], &[Argument::Any; 3], SqlType::BIGINT, has)
-        .handles_nulls()
-        .pushed();
+pub(crate) const ELEMENTS: Definition = newer(&[Argument::Any; 2], BYTES, of_document);
+pub(crate) const WANTED_ELEMENTS: Definition = newer(&[Argument::Any; 2], BYTES, wanted);
+pub(crate) const HAS_ELEMENTS: Definition =
+    newer(&[Argument::Any; 3], SqlType::BIGINT, has).nulls(Nulls::Handled).pushed(Size::Scalar);
 
 /// Bytes of a row's elements in one index, about as in MySQL.
 const BYTES_MAX: usize = 128 << 10;
 
 impl Expr {
-    /// `CAST(document AS element ARRAY)`, or the function [`WANTED_ELEMENTS`].
-    pub fn elements(function: &'static NamedFunction, document: Expr, element: SqlType) -> Expr {
+    /// `CAST(document AS element ARRAY)`, or the function [`Function::WantedElements`].
+    pub fn elements(function: Function, document: Expr, element: SqlType) -> Expr {
         let element = Expr::Constant(element.to_string().as_str().into(), SqlType::Varchar(64));
-        function.call(vec![document, element])
+        Expr::Call(function, vec![document, element])
     }
 }
 

@@ -13,18 +13,14 @@ use crate::{
         Context,
         cast::cast,
         convert::warn_json,
-        function::{Argument, Call, Typed},
-        named_function::NamedFunction,
+        function::{Argument, Call, Definition, Typed, newer},
         string::check_length,
     },
     types::SqlType,
     value::Datum,
 };
 
-/// The function of a document and whether a TIME is wanted instead of a date. It passes the document on, unless that holds the
-/// other of the two or a binary string.
-pub static TEMPORAL: &NamedFunction =
-    &NamedFunction::internal(&["json temporal"], &[Argument::Any; 2], SqlType::Json, temporal);
+pub(crate) const TEMPORAL: Definition = newer(&[Argument::Any; 2], SqlType::Json, temporal);
 
 fn temporal(call: &Call<'_>) -> Result<Datum, SqlError> {
     let (document, wants_time) = (&call.values[0], call.values[1].truth() == Some(true));

@@ -19,7 +19,6 @@ pub(crate) use self::normal::column_value;
 pub use self::normal::{normal_column, normal_input, normalize_column, without_false_decimals};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
-pub use self::{create::ELEMENT, inspect::TEMPORAL};
 use self::{
     document::{Json, Meter},
     parse::Numbers,
@@ -33,12 +32,7 @@ use crate::{
 /// The document that this text stands for.
 pub(crate) fn normal_text(text: &str, context: &super::Context<'_>) -> Result<Datum, SqlError> {
     let values = [Datum::from(text)];
-    let call = super::function::Call {
-        function: super::Function::JsonOfText,
-        named: None,
-        values: &values,
-        context,
-    };
+    let call = super::function::Call { function: super::Function::JsonOfText, values: &values, context };
     arguments::Arguments::of(&call).document(0)?.to_datum()
 }
 

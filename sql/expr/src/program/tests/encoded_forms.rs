@@ -6,11 +6,7 @@ use twofold_proto::{
 };
 
 use super::*;
-use crate::{
-    expression::named_function::NamedFunction,
-    program::expr_codec::{put_expr, read_expr},
-    search::MATCH,
-};
+use crate::program::expr_codec::{put_expr, read_expr};
 
 const TEXT: Expr = Expr::Column(0, SqlType::Varchar(9));
 
@@ -71,19 +67,19 @@ fn a_newer_call_is_encoded_as_that_of_a_stored_function() {
         Expr::Call(Function::Stored, head.into_iter().chain([TEXT, TEXT]).collect())
     };
     let arguments = || vec![TEXT, TEXT];
-    assert_form(MATCH.call(arguments()), form(SqlType::Double, "", "+ match"));
-    let cosine = NamedFunction::call_of("vec_distance_cosine", arguments());
+    assert_form(Expr::Call(Function::Match, arguments()), form(SqlType::Double, "", "+ match"));
+    let cosine = Expr::Call(Function::VecDistanceCosine, arguments());
     assert_form(cosine, form(SqlType::Double, "", "vec_distance_cosine"));
-    let setter = NamedFunction::find("st_x").unwrap().overload(2);
-    assert_form(setter.call(arguments()), form(setter.returns, "", "+ st_x"));
+    let setter = Function::StX.overload(2);
+    assert_form(Expr::Call(setter, arguments()), form(setter.fixed_type().unwrap(), "", "+ st_x"));
     let key = ProgramKey::new(ProgramKind::Function, "d", "st_x");
     assert_form(Expr::stored_call(key, None, SqlType::Date, arguments()), form(SqlType::Date, "d", "st_x"));
 }
 
 #[test]
-fn every_named_function_has_its_own_encoding() {
-    for function in NamedFunction::all() {
-        assert_form(function.call(vec![TEXT]), function.call(vec![TEXT]));
+fn every_newer_function_has_its_own_encoding() {
+    for &function in Function::ALL.iter().filter(|function| function.is_newer()) {
+        assert_form(Expr::Call(function, vec![TEXT]), Expr::Call(function, vec![TEXT]));
     }
 }
 
