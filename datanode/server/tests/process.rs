@@ -106,7 +106,7 @@ impl Machine for Management {
                 let link = self.links.get_mut(id).expect("just added");
                 link.send_versioned(Kind::ConfigOrd, ClusterVersion::OLDEST, &self.config);
                 link.send_control(Kind::ViewOrd, &self.view);
-                link.send_control(Kind::CatalogOrd, &Catalog::default());
+                link.send_versioned(Kind::CatalogOrd, ClusterVersion::OLDEST, &Catalog::default());
             }
             LinkInput::Frame { link, header, payload } => {
                 if self.links.receive(link, &header) == Ok(Received::New) {

@@ -1,7 +1,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::row::{RowRef, encode_row};
+use crate::{
+    catalog::Column,
+    row::{RowRef, collation::Collation, encode_row},
+};
 
 /// Text that compares by [`Collation::AiCi`] and by [`Collation::GeneralCi`], if its column is made by [`column`].
 pub(crate) const FOLDED: [ColumnType; 2] =

@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn keys_are_renumbered_and_keep_their_columns() {
-        let old = Table { indexes: vec![Index::new("i", vec![4, 1]).into()], ..table() };
+        let old = Table { indexes: vec![Index::new("i", vec![4, 1])], ..table() };
         for used in [1, 2, 4, 6] {
             assert_eq!(old.without_columns(&[used]), None);
         }

@@ -49,7 +49,7 @@ pub(crate) fn table_of(text: &str) -> Arc<Schema> {
     settle_default(&mut table, twofold_expr::collation::DEFAULT);
     (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
-    Arc::new(Schema::new(twofold_proto::catalog::Table { id, ..*table }).unwrap())
+    Arc::new(Schema::new(Table { id, ..*table }).unwrap())
 }
 
 pub(crate) fn bind_in(

@@ -5,7 +5,7 @@ use twofold_sql_syntax::parse;
 use super::{tree::Statement, *};
 pub(crate) use crate::test_tables::*;
 
-pub(crate) fn show_create(name: &str, table: &twofold_proto::catalog::Table) -> String {
+pub(crate) fn show_create(name: &str, table: &Table) -> String {
     create_statement(name, table, None, &Default::default())
 }
 

@@ -2,6 +2,7 @@
 
 use MemberState::{Ready, Syncing, Up};
 use twofold_proto::{
+    format::ClusterVersion,
     link::{Hello, HelloReply, links::LinkEffect},
     message::{Catalog, Kind},
     view::Leases,
@@ -268,9 +269,21 @@ fn reports_come_with_every_tick_and_with_every_change() {
         initial: false,
     };
     assert_eq!(net.manager().reports[&life(11)], (ms(100), expected.clone()));
-    net.broadcast(|link| link.send_control(Kind::CatalogOrd, &Catalog { version: 5, ..Catalog::default() }));
+    net.broadcast(|link| {
+        link.send_versioned(
+            Kind::CatalogOrd,
+            ClusterVersion::OLDEST,
+            &Catalog { version: 5, ..Catalog::default() },
+        )
+    });
     assert_eq!(net.manager().reports[&life(11)], (ms(120), ReportOrd { catalog: 5, ..expected.clone() }));
-    net.broadcast(|link| link.send_control(Kind::CatalogOrd, &Catalog { version: 4, ..Catalog::default() }));
+    net.broadcast(|link| {
+        link.send_versioned(
+            Kind::CatalogOrd,
+            ClusterVersion::OLDEST,
+            &Catalog { version: 4, ..Catalog::default() },
+        )
+    });
     net.publish(view(1, &[(11, Up), (12, Syncing)]));
     net.run(130);
     net.give(12, says(0, Word::Copied(ViewNumber(1), Epoch(0))));
@@ -303,7 +316,13 @@ fn a_catalog_is_taken_only_from_a_register_that_knows_the_view() {
     let mut net = Net::new(&config(&[11, 12], 2));
     net.run(120);
     let tell = |net: &mut Net, version| {
-        net.broadcast(|link| link.send_control(Kind::CatalogOrd, &Catalog { version, ..Catalog::default() }));
+        net.broadcast(|link| {
+            link.send_versioned(
+                Kind::CatalogOrd,
+                ClusterVersion::OLDEST,
+                &Catalog { version, ..Catalog::default() },
+            )
+        });
     };
     let known = |net: &mut Net| (net.report(11).catalog, net.report(12).catalog);
     net.publish(view(1, &[(11, Up), (12, Up)]));

@@ -2,14 +2,17 @@
 
 use std::ops::Range;
 
-use twofold_proto::{catalog::eviction::EVICT_LRU, message::TransactionRef};
+use twofold_proto::{
+    catalog::{TableComment, eviction::EVICT_LRU},
+    message::TransactionRef,
+};
 
 use super::*;
 
 const MEMORY: u64 = 4 << 20;
 
 fn cache() -> Schema {
-    let (name, comment) = ("cache".into(), EVICT_LRU.into());
+    let (name, comment) = ("cache".into(), TableComment::new(EVICT_LRU));
     Schema::new(Table { id: TableId(3), name, comment, ..blobs().table().clone() }).unwrap()
 }
 

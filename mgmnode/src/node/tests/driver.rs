@@ -380,7 +380,14 @@ impl Driver {
     }
 
     pub fn change(&mut self, process: usize, request: u32, change: twofold_proto::message::CatalogChange) {
-        self.send(process, Kind::CatalogReq, &CatalogReq { request, change });
+        let (probe, request) = (self.probe_mut(process), CatalogReq { request, change });
+        for link in probe.links.ids().collect::<Vec<_>>() {
+            probe.links.get_mut(link).unwrap().send_versioned(
+                Kind::CatalogReq,
+                ClusterVersion::OLDEST,
+                &request,
+            );
+        }
     }
 
     /// What management nodes have said of the cluster's log, each for itself.

@@ -152,7 +152,7 @@ mod tests {
         for (local, source, expected) in [
             ("int auto_increment", "", true),
             ("text", "varchar(9)", true),
-            ("datetime(3) default now", "datetime(3)", true),
+            ("datetime(3)", "datetime(3)", true),
             ("enum('a (b)','c')", "enum('a (b)')", true),
             ("enum('a (b)')", "enum('a (b)','c')", false),
             ("enum('a''b')", "enum('a')", false),

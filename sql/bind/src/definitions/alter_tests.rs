@@ -66,7 +66,7 @@ fn existing_rows_get_a_value_in_an_added_column() {
     let shown = |definition: &str| {
         let column = column(definition);
         let mut table = table().table().clone();
-        table.columns = vec![table.columns[0].clone(), table.columns[1].clone(), column.to_stored()];
+        table.columns = vec![table.columns[0].clone(), table.columns[1].clone(), column.clone()];
         let line = show_create("t", &table).lines().nth(3).unwrap().trim().trim_end_matches(',').to_owned();
         (format!("{:?}", column.initial_value()), line.replace("`x` ", ""))
     };

@@ -284,7 +284,7 @@ impl Cluster for Port {
             Request::AwaitDurable(epoch) if self.shared.mutation == Some(Mutation::SwapBeforeDurable) => {
                 in_flight.answer = Some(Answer::Status(Status::Decided(Outcome::Committed(epoch))));
             }
-            Request::Change(change)
+            Request::Change(ref change)
                 if matches!(**change, CatalogChange::SwapTable(_)) && self.random.borrow_mut().one_in(12) =>
             {
                 self.shared.mark("a rebuild stopped with its table closed");

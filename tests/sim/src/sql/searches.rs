@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::pin};
 
 use twofold_cluster_client::request::Request;
 use twofold_proto::{
-    catalog::{Index, IndexMethod, Table, redefine::Redefinition},
+    catalog::{Index, IndexMethod, redefine::Redefinition},
     ids::IndexId,
     message::CatalogChange,
     random::Random,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     catalog::{
-        Table,
         mysql_replication::{LOG_TABLE, is_logged},
         schema::Schema,
     },

@@ -35,11 +35,11 @@ fn it_asks_the_management_nodes_and_then_meets_every_worker() {
         (0..PARTITIONS).all(|p| net.client.cluster.map.primary(PartitionId(p)).unwrap().node == NodeId(11))
     );
     assert!(net.catalogs.is_empty());
-    net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+    net.tell(SECOND, Kind::CatalogOrd, |out| put_catalog(out, &Catalog::default()));
     assert!(net.client.is_ready());
     // Each once, whoever tells it.
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog { version: 3, ..Catalog::default() }));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog::default()));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog { version: 3, ..Catalog::default() }));
     assert_eq!(net.catalogs, [(0, 0), (0, 3)]);
 }
 
@@ -54,7 +54,7 @@ fn a_cluster_without_a_view_has_no_schema() {
     net.step(Input::Timer);
     net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
     assert_eq!(refusal(&mut net), ErrorCode::NotServing);
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog::default()));
     assert_eq!(refusal(&mut net), ErrorCode::NotServing);
 }
 
@@ -115,7 +115,7 @@ fn a_worker_may_know_the_newer_view() {
 #[test]
 fn of_a_cluster_that_was_begun_anew_nothing_is_known() {
     let mut net = Net::ready(1);
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog { version: 9, ..Catalog::default() }));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog { version: 9, ..Catalog::default() }));
     net.lives.extend([11, 12].map(|node| (NodeId(node), life(node, 2))));
     let members = [11, 12].map(|node| member(node, life(node, 2), 1)).to_vec();
     let view = View { number: ViewNumber::first(1_800_000_000), restart: 1, members, ..View::default() };
@@ -126,7 +126,7 @@ fn of_a_cluster_that_was_begun_anew_nothing_is_known() {
     let former = net.view.clone();
     net.tell(FIRST, Kind::ViewOrd, |out| put_control(out, &former));
     assert_eq!(net.client.view().number, view.number);
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog { version: 1, ..Catalog::default() }));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog { version: 1, ..Catalog::default() }));
     assert_eq!(net.catalogs[1..], [(0, 9), (1_800_000_000, 0), (1_800_000_000, 1)]);
 }
 
@@ -233,7 +233,7 @@ fn a_change_of_the_catalog_goes_to_whoever_leads_and_is_answered_when_it_is_know
     answer_change(&mut net, FIRST, 0, Ok(4));
     assert!(net.effects.is_empty());
     let catalog = Catalog { version: 4, tables: vec![table("t")], next_table: 2, ..Catalog::default() };
-    net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &catalog));
+    net.tell(SECOND, Kind::CatalogOrd, |out| put_catalog(out, &catalog));
     assert_eq!(net.answers(), [(7, Answer::Catalog(CatalogVersion { begun: 0, number: 4 }))]);
     net.submit(8, Request::Change(CatalogChange::CreateTable(table("u")).into()));
     assert!(change(&mut net, FIRST).is_some());
@@ -247,7 +247,7 @@ fn a_change_waits_until_the_cluster_version_is_known() {
     let mut net = Net::new(setup());
     net.step(Input::Timer);
     net.tell(FIRST, Kind::ConfigOrd, |out| put_control(out, &config(1, &[11, 12])));
-    net.tell(FIRST, Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &Catalog::default()));
     net.effects.clear();
     let durable = Table { durability: Some(twofold_proto::Durability::Memory), ..table("t") };
     net.submit(7, Request::Change(CatalogChange::CreateTable(durable).into()));
@@ -278,7 +278,7 @@ fn a_change_that_was_lost_and_had_been_done_is_done() {
             next_table: 10,
             ..Catalog::default()
         };
-        net.tell(SECOND, Kind::CatalogOrd, |out| put_control(out, &catalog));
+        net.tell(SECOND, Kind::CatalogOrd, |out| put_catalog(out, &catalog));
         net.pass(1);
         // The barrier shows that the lost request can no longer take effect.
         assert_eq!(next_change(&mut net), Some(rename(&[])));
@@ -472,7 +472,7 @@ fn a_new_catalog_is_announced_to_the_workers_that_have_pins() {
     );
     net.one(11, Kind::PinReq);
     let catalog = Catalog { version: 7, ..Catalog::default() };
-    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &catalog));
+    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_catalog(out, &catalog));
     assert_eq!(net.one(11, Kind::ClientCatalogOrd), 7u64.to_le_bytes());
 }
 

@@ -18,9 +18,11 @@ use twofold_proto::{
     catalog::Table,
     config::{Address, ApiNodeConfig, DataNodeConfig, ManagementNodeConfig},
     failure::Failure,
-    ids::{NodeId, PartitionId, TableId, ViewNumber, WorkerId},
+    ids::{NodeId, PartitionId, TableId, TransactionId, ViewNumber, WorkerId},
     link::{FRAME_HEADER, FrameHeader, Link, Messages, Received},
-    message::{IndependentWrite, Kind, StatusReq, TransactionReq, control, put_control, put_operation_ref},
+    message::{
+        IndependentWrite, Kind, Outcome, StatusReq, TransactionReq, control, put_control, put_operation_ref,
+    },
     operation::{LockMode, OperationKind},
     placement::KeyHash,
     view::{Member, MemberState},
@@ -59,6 +61,10 @@ struct Net {
     serves: Vec<bool>,
     epoch: Epoch,
     view: View,
+}
+
+fn put_catalog(out: &mut Vec<u8>, catalog: &Catalog) {
+    out.extend(twofold_proto::format::encode(ClusterVersion::OLDEST, catalog));
 }
 
 fn life(node: u16, number: u64) -> Incarnation {
@@ -174,7 +180,7 @@ impl Net {
         self.tell(Endpoint::node(NodeId(1)), Kind::ConfigOrd, |out| {
             put_control(out, &config(workers, &[11, 12]))
         });
-        self.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &Catalog::default()));
+        self.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_catalog(out, &Catalog::default()));
         let members = vec![member(11, life(11, 1), workers), member(12, life(12, 1), workers)];
         self.see_view(members);
         assert!(self.client.is_ready());

@@ -148,7 +148,7 @@ fn a_stale_schema_is_tried_again_only_while_the_table_is_known_here() {
     let mut net = Net::ready(1);
     let catalog = |version, tables| Catalog { version, tables, next_table: 9, ..Catalog::default() };
     let newest = catalog(1, vec![table("t")]);
-    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &newest));
+    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_catalog(out, &newest));
     net.operate(1, read(0));
     for code in [ErrorCode::StaleSchema, ErrorCode::NoSuchTable] {
         let request = net.one_read(11);
@@ -158,13 +158,13 @@ fn a_stale_schema_is_tried_again_only_while_the_table_is_known_here() {
     }
     let request = net.one_read(11);
     let changed = catalog(2, vec![Table { version: 2, ..table("t") }]);
-    net.tell(Endpoint::node(NodeId(2)), Kind::CatalogOrd, |out| put_control(out, &changed));
+    net.tell(Endpoint::node(NodeId(2)), Kind::CatalogOrd, |out| put_catalog(out, &changed));
     net.refuse(11, request, ErrorCode::StaleSchema);
     assert!(net.effects.is_empty());
     net.pass(50);
     let request = net.one_read(11);
     let changed = catalog(3, vec![]);
-    net.tell(Endpoint::node(NodeId(2)), Kind::CatalogOrd, |out| put_control(out, &changed));
+    net.tell(Endpoint::node(NodeId(2)), Kind::CatalogOrd, |out| put_catalog(out, &changed));
     net.refuse(11, request, ErrorCode::StaleSchema);
     assert_eq!(net.reply_code(), ErrorCode::StaleSchema);
 }
@@ -173,7 +173,7 @@ fn a_stale_schema_is_tried_again_only_while_the_table_is_known_here() {
 fn a_table_of_a_later_catalog_is_tried_again() {
     let mut net = Net::ready(1);
     let earlier = Catalog { version: 1, next_table: 1, ..Catalog::default() };
-    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &earlier));
+    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_catalog(out, &earlier));
     net.operate(1, read(0));
     for _ in 0..3 {
         let request = net.one_read(11);

@@ -48,7 +48,7 @@ fn table(name: &str) -> Table {
 fn submitted(change: CatalogChange) -> Net {
     let mut net = Net::ready(1);
     let catalog = Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() };
-    net.tell(FIRST, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::NEWEST, &catalog)));
+    net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &catalog));
     net.client.cluster.version = ClusterVersion::NEWEST;
     net.submit(7, Request::Change(change.into()));
     net
@@ -144,7 +144,7 @@ fn a_write_that_may_have_a_generated_id_is_not_sent_after_a_system_restart() {
         let mut definition = table("t");
         definition.columns[0].auto_increment = has_counter;
         let catalog = Catalog { version: 4, tables: vec![definition], ..Catalog::default() };
-        net.tell(FIRST, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::NEWEST, &catalog)));
+        net.tell(FIRST, Kind::CatalogOrd, |out| put_catalog(out, &catalog));
         net.see_view(Vec::new());
         let operations = operations(&[OperationRef { table: table("t").id, ..write(0) }]);
         net.submit(1, Request::Independent { operations, options: Options::default() });

@@ -717,7 +717,7 @@ fn a_transaction_does_not_commit_across_the_drop_of_a_table_that_it_has_written(
     let publish = |net: &mut Net, version, ids: &[u32], next_table| {
         let tables = ids.iter().map(|id| Table { id: TableId(*id), ..table("t") }).collect();
         let catalog = Catalog { version, tables, next_table, ..Catalog::default() };
-        net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &catalog));
+        net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_catalog(out, &catalog));
     };
     let in_new_table = OperationRef { table: TableId(2), ..write(1) };
     // The client knows that table 1 was dropped, or has yet to learn of table 2, or knows that both exist.
