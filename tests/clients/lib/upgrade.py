@@ -104,6 +104,7 @@ class Writer(threading.Thread):
 
 
 writers = []
+kept = []
 
 
 def check_progress(step):
@@ -123,6 +124,31 @@ def change_schema(name):
         query(node, f"CREATE UNIQUE INDEX v ON u.{name} (v)")
         assert query(node, f"SELECT id FROM u.{name} WHERE v = 7") == ((7,),)
         query(node, f"DROP TABLE u.{name}")
+    for first, second in ("api1", "api2"), ("api2", "api1"):
+        define(first, name)
+        until(lambda node=second: len(query(node, "SHOW EVENTS FROM u")) == 2, "the other node has the event")
+        assert definitions(second, name) == definitions(first, name)
+        query(second, f"ALTER TABLE u.{name} DROP INDEX words, ALTER INDEX t INVISIBLE, RENAME INDEX e TO f, COMMENT 'b'")
+        query(second, f"ALTER EVENT u.{name} ON SCHEDULE EVERY '1:30' HOUR_MINUTE")
+        until(lambda a=first, b=second: definitions(a, name) == definitions(b, name), "both nodes have the changes")
+        query(first, f"ALTER TABLE u.{name} DROP COLUMN g, ADD COLUMN n INT DEFAULT 3")
+        query(first, f"DROP EVENT u.{name}")
+        query(first, f"DROP TABLE u.{name}")
+
+
+def define(node, name):
+    """Creates a table and an event with the properties that the releases store differently."""
+    query(
+        node,
+        f"CREATE TABLE u.{name} (id INT AUTO_INCREMENT PRIMARY KEY, t VARCHAR(90) COLLATE utf8mb4_0900_as_cs, w TEXT,"
+        " e ENUM('a', 'b') DEFAULT 'b', g INT AS (LENGTH(t)) STORED, at TIMESTAMP DEFAULT NOW() ON UPDATE NOW() INVISIBLE,"
+        " UNIQUE KEY t (t(9) DESC) COMMENT 'prefix', KEY e (e), FULLTEXT KEY words (w)) COLLATE utf8mb4_bin COMMENT 'a'",
+    )
+    query(node, f"CREATE EVENT u.{name} ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' COMMENT 'c' DO DO 1")
+
+
+def definitions(node, name):
+    return query(node, f"SHOW CREATE TABLE u.{name}")[0][1], query(node, f"SHOW CREATE EVENT u.{name}")[0][3]
 
 
 def restart(release, nodes):
@@ -157,6 +183,8 @@ def hello(version):
 
 def test_load_starts_on_the_previous_release():
     query("api1", "CREATE DATABASE u")
+    define("api1", "kept")
+    kept.append(definitions("api1", "kept"))
     query("api1", "CREATE TABLE u.accounts (id INT PRIMARY KEY, branch INT, balance INT, KEY (branch))")
     query("api1", "CREATE TABLE u.filler (id INT PRIMARY KEY, text VARCHAR(200), KEY (text))")
     query(
@@ -205,7 +233,8 @@ def test_finalizing_activates_the_new_version():
     until(lambda: twofold(NEW, "upgrade", "finalize", MGM, check=False).returncode == 0, "finalizing")
     assert len(set(versions())) == 1
     check_progress("finalizing")
-    restart(NEW, ["data2", "mgm1"])
+    restart(NEW, ["data2", "mgm1", "api2"])
+    assert [definitions("api2", "kept")] == kept
     assert hello(40) and not hello(versions()[0] - 1)
 
 

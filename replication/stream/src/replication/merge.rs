@@ -150,7 +150,7 @@ mod tests {
     fn types_that_are_stored_alike_can_differ_in_meaning() {
         let type_of = DeclaredType::named;
         for (local, source, expected) in [
-            ("int auto_increment", "", true),
+            ("int", "", true),
             ("text", "varchar(9)", true),
             ("datetime(3)", "datetime(3)", true),
             ("enum('a (b)','c')", "enum('a (b)')", true),
