@@ -4,8 +4,27 @@ use std::{
     env,
     ffi::OsString,
     fs::{self, File},
+    io::{Read, read_to_string},
     os::unix::{ffi::OsStrExt, fs::FileExt},
+    path::Path,
 };
+
+use twofold_proto::error::{Error, ErrorCode};
+
+const PASSWORD_BYTES_MAX: usize = 1024;
+
+/// The first line of the file that `--source-password-file` names.
+pub fn read_password(path: &Path) -> Result<String, Error> {
+    let invalid = |reason: String| {
+        Error::new(ErrorCode::Replication, format!("--source-password-file {}: {reason}", path.display()))
+    };
+    let text = File::open(path).and_then(|file| read_to_string(file.take(2 * PASSWORD_BYTES_MAX as u64)));
+    let text = text.map_err(|error| invalid(error.to_string()))?;
+    let password = text.lines().next().filter(|line| (1..=PASSWORD_BYTES_MAX).contains(&line.len()));
+    password
+        .map(String::from)
+        .ok_or_else(|| invalid(format!("the first line must have 1 to {PASSWORD_BYTES_MAX} bytes")))
+}
 
 /// Whether SQL may contain a password.
 pub fn may_be_in(sql: &str) -> bool {

@@ -9,7 +9,7 @@ use twofold_proto::{
     limits::WORKERS_MAX,
 };
 
-use crate::client::Failure;
+use crate::{client::Failure, topology::add::DATA_PORT};
 
 /// Ids of the first node of each kind.
 const MANAGEMENT_ID: u16 = 1;
@@ -18,7 +18,6 @@ const API_ID: u16 = 21;
 /// The usual ports of the first node of each kind; those of the next ones follow. Management nodes have two each.
 const WEB_PORT: u16 = 1188;
 const MANAGEMENT_STEP: u16 = 4;
-pub const DATA_PORT: u16 = 2202;
 const MEMCACHED_PORT: u16 = 11211;
 const SQL_PORT: u16 = 3306;
 const METRICS_PORT: u16 = 9464;
@@ -49,7 +48,7 @@ pub struct Shape {
     /// API nodes; --combined adds one for each node group unless this is given [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(API_NODES_MAX)))]
     pub api_nodes: Option<u16>,
-    /// Added to every port, so that several clusters fit on one machine [default: 0]
+    /// Added to every port, so that several clusters fit on one machine; at most 15468 [default: 0]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(..=i64::from(OFFSET_MAX)))]
     pub offset: Option<u16>,
 }

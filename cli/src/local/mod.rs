@@ -20,7 +20,6 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 
 use crate::client::Failure;
-pub use layout::DATA_PORT;
 use layout::Shape;
 use report::Health;
 

@@ -26,7 +26,7 @@ use twofold_proto::{config::Address, error::counted};
 use twofold_stream::replication::sources;
 
 use self::console::Console;
-use crate::{Management, client::Failure, connect, data::Api, keys::KeyFile, replication::read_password};
+use crate::{Management, client::Failure, connect, data::Api, keys::KeyFile, passwords::read_password};
 
 const SQL_PORT: u16 = 3306;
 

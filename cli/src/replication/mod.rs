@@ -20,7 +20,6 @@ use twofold_stream::replication::{
     sources,
 };
 
-pub use self::source::read_password;
 use crate::{Management, client::Failure, connect, keys::KeyFile};
 
 /// Manages replication from other clusters: a read-only standby, or active-active sites.

@@ -1,10 +1,6 @@
 //! Adds links and changes their connection settings. The source must accept the settings before they are stored.
 
-use std::{
-    fs::File,
-    io::{Read, read_to_string},
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use twofold_client_driver::handle::Handle;
@@ -23,8 +19,7 @@ use twofold_stream::{
 };
 
 use super::{find, refusal};
-
-const PASSWORD_BYTES_MAX: usize = 1024;
+use crate::passwords::read_password;
 
 #[derive(Args)]
 #[group(required = true, multiple = true)]
@@ -74,16 +69,6 @@ fn encrypt(settings: &SourceSettings, keys: &Keys) -> Result<Vec<u8>, Error> {
         return Err(refusal(format!("the settings and certificates exceed {SETTINGS_MAX} bytes")));
     }
     Ok(stored)
-}
-
-pub fn read_password(path: &Path) -> Result<String, Error> {
-    let invalid = |reason: String| refusal(format!("--source-password-file {}: {reason}", path.display()));
-    let text = File::open(path).and_then(|file| read_to_string(file.take(2 * PASSWORD_BYTES_MAX as u64)));
-    let text = text.map_err(|error| invalid(error.to_string()))?;
-    let password = text.lines().next().filter(|line| (1..=PASSWORD_BYTES_MAX).contains(&line.len()));
-    password
-        .map(String::from)
-        .ok_or_else(|| invalid(format!("the first line must have 1 to {PASSWORD_BYTES_MAX} bytes")))
 }
 
 #[derive(Clone, Copy, ValueEnum)]

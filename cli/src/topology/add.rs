@@ -15,8 +15,10 @@ use twofold_proto::{
 use crate::{
     client::{Failure, cluster_config},
     connect::credentials,
-    local::DATA_PORT,
 };
+
+/// The port of a data node whose address names none.
+pub const DATA_PORT: u16 = 2202;
 
 #[derive(Args)]
 pub struct Add {
