@@ -28,14 +28,14 @@ pub(super) fn duplicate_entry(
         if let Some(value) = written.get_mut(usize::from(column)).and_then(Option::take) {
             let prefix = index.part(at).prefix;
             let length = prefix.map_or(usize::MAX, |length| length as usize);
-            return Some(rows::value_text(table, column, value).chars().take(length).collect());
+            return Some(rows::value_text(table, column, value, length));
         }
         // Dates and decimals are integers in an entry.
         let value = listed.get(at).filter(|_| listed.len() == index.columns.len())?;
         let is_string =
             matches!(schema.column(column).column_type, ColumnType::Text { .. } | ColumnType::Binary { .. });
         Some(match value.parse() {
-            Ok(number) if !is_string => rows::value_text(table, column, ValueRef::Int(number)),
+            Ok(number) if !is_string => rows::value_text(table, column, ValueRef::Int(number), usize::MAX),
             _ => value.clone(),
         })
     };

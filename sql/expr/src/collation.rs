@@ -78,11 +78,7 @@ pub fn check_characters(text: &str, column: &Column, row: usize) -> Result<(), S
     const QUOTED_BYTES: usize = 6;
     let Some(start) = column.collation.first_unsupported(text.as_bytes()) else { return Ok(()) };
     let rest = &text.as_bytes()[start..];
-    let quote = |&byte: &u8| match byte {
-        b' '..=b'~' => char::from(byte).to_string(),
-        _ => format!("\\x{byte:02X}"),
-    };
-    let quoted: String = rest.iter().take(QUOTED_BYTES).map(quote).collect();
+    let quoted = crate::error::printable(&rest[..rest.len().min(QUOTED_BYTES)]);
     let more = if rest.len() > QUOTED_BYTES { "..." } else { "" };
     let text = format!("Incorrect string value: '{quoted}{more}' for column '{}' at row {row}", column.name);
     Err(SqlError::new(codes::WRONG_VALUE_FOR_COLUMN, text))

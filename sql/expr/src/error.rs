@@ -1019,6 +1019,15 @@ impl From<Error> for SqlError {
     }
 }
 
+/// Bytes as MySQL's messages show them: printable ASCII as it is, and others as `\xFF`.
+pub fn printable(bytes: &[u8]) -> String {
+    let show = |&byte: &u8| match byte {
+        b' '..=b'~' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02X}"),
+    };
+    bytes.iter().map(show).collect()
+}
+
 /// MySQL's message for a constraint violation that a data node has reported.
 fn violation_text(error: &Error) -> Option<String> {
     let text = &error.text;

@@ -22,7 +22,7 @@ pub(super) const ASSUMED_SHARE: f64 = 0.002;
 pub struct Searchable<'s> {
     /// The index.
     pub index: &'s SearchIndex,
-    /// The arguments of [`MATCH`](twofold_expr::search::MATCH) or [`HAS_ELEMENTS`].
+    /// The arguments of [`Function::Match`] or [`Function::HasElements`].
     pub arguments: &'s [Expr],
 }
 
@@ -59,12 +59,12 @@ pub fn searchable(scan: &Scan) -> impl Iterator<Item = Searchable<'_>> {
     })
 }
 
-/// The index in the arguments of [`SEARCH`].
+/// The index in the arguments of [`Function::TextSearch`].
 pub fn index_of(arguments: &[Expr]) -> Option<IndexId> {
     if let Expr::Constant(Datum::UInt(id), _) = arguments.get(1)? { Some(IndexId(*id as u32)) } else { None }
 }
 
-/// The arguments of each distinct call of [`SEARCH`] in a query that has been resolved.
+/// The arguments of each distinct call of [`Function::TextSearch`] in a query that has been resolved.
 pub(super) fn searches(query: &mut Query) -> Vec<Vec<Expr>> {
     fn collect(expr: &Expr, found: &mut Vec<Vec<Expr>>) {
         match expr.arguments_of(Function::TextSearch) {

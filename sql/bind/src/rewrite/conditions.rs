@@ -194,7 +194,7 @@ fn fold_within(expr: Expr, context: &Context<'_>, bytes_max: usize) -> Expr {
     }
 }
 
-/// A call of [`MATCH`] and its arguments, if a condition holds only for rows whose score is not 0.
+/// A call of [`Function::Match`] and its arguments, if a condition holds only for rows whose score is not 0.
 pub fn required_match(condition: &Expr) -> Option<(&Expr, &[Expr])> {
     let (operator, score, bound) = match condition {
         Expr::Unary(Unary::IsTrue, inner) | Expr::Convert(inner, _) => return required_match(inner),

@@ -3,7 +3,7 @@
 use twofold_expr::{
     declared::{Computed, Declared},
     defaults::{Omitted, clock_for, current_time},
-    error::{SqlError, codes},
+    error::{SqlError, codes, printable},
     expression::{
         Context,
         json::normalize_column,
@@ -238,7 +238,7 @@ pub fn datums(table: &BoundTable, values: &[ValueRef<'_>]) -> Vec<Datum> {
     values.iter().zip(columns).map(datum).collect()
 }
 
-/// The values of a key as MySQL names them in «Duplicate entry»; `body` is that of the row which has it, where there is one.
+/// The values of a key as error 1062 shows them. `body` is that of its row, if known.
 pub fn key_text(table: &BoundTable, key: &[u8], body: Option<&[u8]>) -> String {
     let schema = &table.schema;
     let row = body.and_then(|body| RowRef::new(schema, schema.version, key, body).ok()?.values().ok());
@@ -246,13 +246,17 @@ pub fn key_text(table: &BoundTable, key: &[u8], body: Option<&[u8]>) -> String {
         Some(row) => schema.primary_key.iter().map(|&index| row[usize::from(index)].clone()).collect(),
         None => twofold_proto::row::key::decode_key(schema, key).unwrap_or_default(),
     };
-    let texts =
-        table.schema.primary_key.iter().zip(values).map(|(&column, value)| value_text(table, column, value));
+    let texts = table
+        .schema
+        .primary_key
+        .iter()
+        .zip(values)
+        .map(|(&column, value)| value_text(table, column, value, usize::MAX));
     texts.collect::<Vec<_>>().join("-")
 }
 
-/// A column's value as error messages show it.
-pub fn value_text(table: &BoundTable, column: u16, value: ValueRef<'_>) -> String {
+/// A column's value as error 1062 shows it. `prefix` limits its characters, or the bytes of a binary string.
+pub fn value_text(table: &BoundTable, column: u16, value: ValueRef<'_>, prefix: usize) -> String {
     let declared = table.columns[usize::from(column)];
     let datum = match Datum::from_column(
         value,
@@ -262,9 +266,18 @@ pub fn value_text(table: &BoundTable, column: u16, value: ValueRef<'_>) -> Strin
         Datum::DateTime(at) if matches!(declared.sql_type, SqlType::Timestamp(_)) => {
             Datum::DateTime(table.time_zone.local(at))
         }
+        number if let SqlType::Bit(bits) = declared.sql_type => return printable(&number.bit_bytes(bits)),
+        Datum::Binary(mut bytes) => {
+            // MySQL omits the padding of BINARY, but keeps one byte.
+            if matches!(declared.sql_type, SqlType::Binary(_)) {
+                bytes.truncate(bytes.iter().rposition(|&byte| byte != 0).unwrap_or(0) + 1);
+            }
+            bytes.truncate(prefix);
+            return printable(&bytes);
+        }
         other => other,
     };
-    declared.format.render(&datum, declared.sql_type)
+    declared.format.render(&datum, declared.sql_type).chars().take(prefix).collect()
 }
 
 /// The key of a row, whose columns are among those that were asked for.
